@@ -141,12 +141,13 @@ json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis
 	tests/modules/json_streams.py $(TEST_SERVER) $(MODULES)
 	tests/modules/json_moves.py $(TEST_SERVER) $(MODULES)
 
-search-oracle: setup-test ## Compare the hits and scores of the search engine with those of Redis (MODULES=...)
+search-oracle: test-build ## Compare queries with RediSearch, and move indexes from Redis and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so and redisearch.so))
 	$(STAGE) 'Search beside Redis'
 	mkdir -p target
 	tests/modules/search_hits.py $(MODULES) >target/search-hits.jsonl
 	CAIRN_SEARCH_HITS=$(CURDIR)/target/search-hits.jsonl cargo test --locked --test recorded
+	tests/modules/search_commands.py $(TEST_SERVER) $(MODULES)
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web

@@ -2,13 +2,15 @@
 //! expression, and the values of some documents.
 //!
 //! - Nothing panics.
+//! - A definition comes back from its stored form.
 //! - The hits do not depend on the segments.
 #![no_main]
 
 use std::sync::Arc;
 
 use cairn_search::{
-    Definition, Dialect, Expression, Index, Order, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions,
+    Definition, Dialect, Expression, Index, NamedDefinition, Order, Query, QueryOptions, Row, Scalar, Scorer,
+    SearchOptions,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -42,6 +44,12 @@ fuzz_target!(|input: &[u8]| {
         let _ = expression.evaluate(&(0..expression.properties().len()).map(value).collect::<Vec<_>>());
     }
     let definition = Arc::new(definition(first).or_else(|| definition(SCHEMA)).expect("the schema is valid"));
+    let named =
+        NamedDefinition { name: text.to_vec(), aliases: [first.to_vec()].into(), definition: definition.clone() };
+    let mut stored = named.encode();
+    assert_eq!(NamedDefinition::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
+    stored.splice(input.len() % stored.len().., text.iter().copied());
+    let _ = NamedDefinition::decode(&stored);
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
     for (dialect, order) in
         [(Dialect::First, Order::Age), (Dialect::Second, Order::Field { field: 0, is_descending: true })]

@@ -13,9 +13,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
+use super::catalog::{change_indexes, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::engine::CommandKeyspace;
+use crate::engine::catalog::Catalog;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::messages::notify::{GENERIC, NEW};
 use crate::engine::persistence_state::JobKind;
@@ -24,6 +26,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::ReplyError;
+use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
 use crate::store::{Db, DbIndex, Entry};
 
@@ -273,10 +276,19 @@ pub fn flush_slots(
     slots: impl Iterator<Item = SlotId> + Clone,
     databases: std::ops::Range<DbIndex>,
 ) -> Result<Vec<Db>, ReplyError> {
-    cx.keyspace.reserve_log_space_by_slot(slots.clone(), databases.clone()).map_err(|_| log_stopped_error(cx))?;
+    reserve_for_flush(cx, slots.clone(), databases.clone())?;
+    Ok(cx.keyspace.flush(slots, databases))
+}
+
+fn reserve_for_flush(
+    cx: &mut Cx<'_>,
+    slots: impl Iterator<Item = SlotId>,
+    databases: std::ops::Range<DbIndex>,
+) -> CommandResult {
+    cx.keyspace.reserve_log_space_by_slot(slots, databases).map_err(|_| log_stopped_error(cx))?;
     // `flush` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
-    Ok(cx.keyspace.flush(slots, databases))
+    Ok(())
 }
 
 fn flush_databases(
@@ -286,8 +298,15 @@ fn flush_databases(
 ) -> Result<Vec<Db>, ReplyError> {
     let prepared = cx.engine().administer_cluster(ClusterState::prepare_flush).unwrap_or(Ok(()));
     prepared.map_err(|reason| ReplyError::Text(format!("ERR {reason}").into()))?;
-    let flushed = flush_slots(cx, SlotId::all(), databases)?;
+    reserve_for_flush(cx, SlotId::all(), databases.clone())?;
+    // Redis drops its indexes at the flush of any database. So does Cairn, if its primary or a file has the flush.
+    let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
+    if !keeps_indexes && cx.engine().catalog.current().indexes().len() > 0 {
+        change_indexes(cx, Catalog::clear_indexes)?;
+    }
+    let flushed = cx.keyspace.flush(SlotId::all(), databases);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
+    send_indexes_to_replicas(cx);
     Ok(flushed)
 }
 

@@ -2,6 +2,7 @@
 
 pub mod arguments;
 mod array;
+mod catalog;
 mod cluster;
 mod connection;
 pub mod generic;
@@ -10,6 +11,7 @@ mod json;
 mod list;
 mod replication;
 pub mod script;
+mod search;
 mod server;
 mod set;
 mod stream;

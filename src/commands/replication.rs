@@ -362,7 +362,9 @@ mod tests {
                 functions: true,
                 dialect: RdbDialect::Valkey,
                 moment_ms: None,
-                missing: [Feature::Redis8Data, Feature::Redis8Commands, Feature::Json].into_iter().collect()
+                missing: [Feature::Redis8Data, Feature::Redis8Commands, Feature::Json, Feature::Search]
+                    .into_iter()
+                    .collect()
             }
         );
     }

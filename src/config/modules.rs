@@ -11,10 +11,11 @@ pub struct Module {
 }
 
 pub const JSON: Module = Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"] };
-pub const BUILT_IN: &[Module] = &[JSON];
+pub const SEARCH: Module = Module { name: "search", version: 80800, files: &["redisearch.so"] };
+pub const BUILT_IN: &[Module] = &[JSON, SEARCH];
 
 const DIRECTIVE_PREFIXES: [&str; 4] = ["bf-", "cf-", "search-", "ts-"];
-const CATEGORIES: &str = "bloom cms cuckoo search tdigest timeseries topk";
+const CATEGORIES: &str = "bloom cms cuckoo tdigest timeseries topk";
 /// What comes before the dot in the name of a command.
 const COMMAND_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 const VECTOR_SET_COMMANDS: &str =

@@ -597,6 +597,17 @@ section "Shutdown" {
         EnumSet(ShutdownFlags::NAMES), [MUTABLE MULTI_ARG], Supported;
 }
 
+section "Indexes" {
+    /// The dialect of queries without the option DIALECT.
+    search_default_dialect: usize = 1, "search-default-dialect", Integer(1, 4), [MUTABLE], Supported;
+    /// Limit for the offset plus the count of LIMIT in FT.SEARCH.
+    search_max_search_results: usize = 1_000_000, "search-max-search-results", Integer(0, LONG_MAX), [MUTABLE],
+        Supported;
+    /// Milliseconds after which a query without the option TIMEOUT fails. 0 means never. Redis has 500, and then
+    /// replies with a part of the hits.
+    search_timeout: u64 = 10_000, "search-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
+}
+
 section "Scripts" {
     /// Milliseconds after which other clients get BUSY errors while a script runs. 0 means never.
     busy_reply_threshold: i64 = 5000, "busy-reply-threshold" | "lua-time-limit", Integer(0, LONG_MAX), [MUTABLE],

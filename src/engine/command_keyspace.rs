@@ -379,7 +379,10 @@ impl<'a> CommandKeyspace<'a> {
     pub fn share_string(&mut self, key: &[u8]) -> SharedString {
         let (index, (location, at)) = (self.db, self.find_no_touch(Intent::Read, key));
         // The bytes do not change, so slot observers are not notified.
-        self.slots.slot(location.slot).db_mut(index).update(at.expect("the slot is still locked"), Entry::share_value)
+        self.slots
+            .slot(location.slot)
+            .db_mut(index)
+            .rearrange(at.expect("the slot is still locked"), Entry::share_value)
     }
 
     /// Returns a string for a command that will change it.

@@ -1,6 +1,7 @@
 //! The state that all threads share, and the code that connects the data in memory with clients, the log and replicas:
 //! locks, effects, blocked clients, expiry, eviction and notifications.
 
+pub mod catalog;
 pub mod clients;
 pub mod cluster;
 pub mod command_keyspace;
@@ -13,6 +14,7 @@ pub mod pool;
 pub mod propagation;
 pub mod replication;
 pub mod script;
+pub mod search;
 pub mod shutdown;
 pub mod state;
 pub mod statistics;

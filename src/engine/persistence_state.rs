@@ -36,8 +36,10 @@ pub mod restriction {
     pub const CLUSTER_DOWN: u32 = 1 << 9;
     /// The cluster bus is behind with published messages, so publishers are delayed.
     pub const BUS_FULL: u32 = 1 << 5;
+    /// An index is slower than the writes, so writes are delayed.
+    pub const INDEX_BEHIND: u32 = 1 << 10;
     /// The restrictions that delay a request. All other restrictions reject the request.
-    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED | BUS_FULL;
+    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED | BUS_FULL | INDEX_BEHIND;
 }
 
 /// Minimum number of bytes that a checkpoint must free on a full disk. If a checkpoint would free less, it is not

@@ -1,11 +1,12 @@
 //! State that all workers share: keyspace, configuration, clients, locks and counters. The process creates one
 //! [`Engine`] when it starts.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use super::catalog::CatalogStore;
 use super::clients::blocking::MultiSlotWaits;
 use super::clients::pause::Pause;
 use super::clients::registration_cleanup::RegistrationCleanup;
@@ -26,7 +27,8 @@ use super::replication::Replicas;
 use super::replication::failover::Failover;
 use super::replication::replica_role::ReplicaRole;
 use super::replication::unshared_writes::UnsharedWrites;
-use super::script::{BusyScripts, Libraries, ScriptEngine, Scripts, SerialLock};
+use super::script::{BusyScripts, ScriptEngine, Scripts, SerialLock};
+use super::search::Indexes;
 use super::shutdown::Shutdown;
 use super::statistics::Statistics;
 use crate::acl::Users;
@@ -60,6 +62,8 @@ pub struct Engine {
     pub persistence: PersistenceState,
     pub replication: Replication,
     pub scripting: Scripting,
+    pub catalog: CatalogStore,
+    pub indexes: Arc<Indexes>,
 
     pub clients: Clients,
     pub pubsub: PubSub,
@@ -113,7 +117,6 @@ pub struct Scripting {
     /// Runs the scripts. Set before the data set is loaded.
     pub interpreter: OnceLock<Box<dyn ScriptEngine>>,
     pub cache: Scripts,
-    pub libraries: Libraries,
     /// Scripts that run longer than `busy-reply-threshold`.
     pub busy: BusyScripts,
     pub serial_lock: SerialLock,
@@ -167,6 +170,8 @@ impl Engine {
             persistence,
             replication: Replication::default(),
             scripting: Scripting::default(),
+            catalog: CatalogStore::default(),
+            indexes: Arc::default(),
             clients: Clients::default(),
             pubsub: PubSub::default(),
             tracking: Tracking::default(),

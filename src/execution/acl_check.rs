@@ -195,6 +195,30 @@ pub fn may_read_all_keys(session: &Session, command: &Command, args: &[&[u8]]) -
     })
 }
 
+/// The keys that a call may use, if it finds them by itself.
+pub struct AllowedKeys(Vec<Selector>);
+
+impl AllowedKeys {
+    /// Returns `None` if the client has this access to all keys.
+    pub fn of_call(session: &Session, command: &Command, args: &[&[u8]], access: KeyAccess) -> Option<AllowedKeys> {
+        let user = session.user().filter(|_| session.is_restricted())?;
+        let mut call = CheckedCall { command, args, db: session.db, keys: None };
+        let selectors: Vec<&Selector> = user.selectors().filter(|selector| call.check(selector).is_ok()).collect();
+        let allows_all = selectors.iter().any(|selector| selector.allows_all_keys_for(access));
+        (!allows_all).then(|| AllowedKeys(selectors.into_iter().cloned().collect()))
+    }
+
+    /// Returns true if a pattern allows all keys with this prefix. Only a pattern that ends with `*` allows both samples.
+    pub fn contains_all_with(&self, prefix: &[u8], access: KeyAccess) -> bool {
+        let samples = [prefix.to_vec(), [prefix, b"\0any\xffrest"].concat()];
+        self.0.iter().any(|selector| samples.iter().all(|key| selector.allows_key(key, access)))
+    }
+
+    pub fn contains(&self, key: &[u8], access: KeyAccess) -> bool {
+        self.0.iter().any(|selector| selector.allows_key(key, access))
+    }
+}
+
 /// Counts a denial and writes it to ACL LOG.
 pub fn record_denial(engine: &Engine, session: &Session, denied: DeniedCall<'_>, context: DenialContext, now_ms: u64) {
     record(engine, &session.handle, denied, context, now_ms);

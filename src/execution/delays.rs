@@ -23,8 +23,8 @@ use crate::resp::ReplyError;
 pub enum DelayReason {
     /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
-    /// Checkpoints are behind and the request writes, the cluster bus is behind and the request publishes, or a slot of
-    /// the request is handed over.
+    /// Checkpoints or an index are behind and the request writes, the cluster bus is behind and the request publishes,
+    /// or a slot of the request is handed over.
     Throttle { delay_ms: u64 },
     /// The request could use a key that is migrating to another server. It waits until the migration with this
     /// generation ends.
@@ -98,7 +98,7 @@ impl BatchRunner<'_> {
         let restrictions = self.engine.persistence.restrictions();
         // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
         // work.
-        if restrictions & restriction::THROTTLE_WRITES != 0
+        if restrictions & (restriction::THROTTLE_WRITES | restriction::INDEX_BEHIND) != 0
             && !session.must_obey()
             && let Some(delay_ms) = self.throttle_delay_ms(session, request)
         {
@@ -140,7 +140,8 @@ impl BatchRunner<'_> {
             return None;
         }
         session.throttled = true;
-        Some(self.engine.persistence.write_delay_ms()).filter(|delay_ms| *delay_ms > 0)
+        let for_index = u64::from(self.engine.persistence.restrictions() & restriction::INDEX_BEHIND != 0);
+        Some(self.engine.persistence.write_delay_ms().max(for_index)).filter(|delay_ms| *delay_ms > 0)
     }
 
     /// Returns a delay until the running migration ends, or `None` if no migration runs.

@@ -17,7 +17,10 @@ impl Cx<'_> {
     #[inline]
     pub fn can_use_pool(&self) -> bool {
         let session = &self.session;
-        session.accepts_attachments && !self.denies_blocking() && !session.must_obey() && session.tracking.is_none()
+        session.accepts_attachments
+            && !self.denies_blocking()
+            && !session.must_obey()
+            && (session.tracking.is_none() || !self.command.has_keys())
     }
 
     /// Blocks the client until the pool has run `write` with a copy of `args`. The handler must write no reply itself.

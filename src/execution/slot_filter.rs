@@ -53,7 +53,7 @@ impl SlotFilter {
             let used = match reach_of(&self.lookup, command.arguments) {
                 Reach::Keys { slots, .. } => slots,
                 Reach::Everything | Reach::Unknown => return Err(FilterError::OtherSlots),
-                Reach::Nothing | Reach::Multi | Reach::Exec | Reach::Libraries | Reach::Server => return Ok(()),
+                Reach::Nothing | Reach::Multi | Reach::Exec | Reach::Catalog | Reach::Server => return Ok(()),
             };
             match used.iter().filter(|slot| self.slots.contains(**slot)).count() {
                 0 => return Ok(()),

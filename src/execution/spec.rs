@@ -123,6 +123,7 @@ pub mod category {
     pub const SCRIPTING: Categories = 1 << 20;
     pub const ARRAY: Categories = 1 << 21;
     pub const JSON: Categories = 1 << 22;
+    pub const SEARCH: Categories = 1 << 23;
 
     /// All categories, in the order of ACL CAT.
     pub const NAMES: &[(Categories, &str)] = &[
@@ -149,6 +150,7 @@ pub mod category {
         (TRANSACTION, "transaction"),
         (SCRIPTING, "scripting"),
         (JSON, "json"),
+        (SEARCH, "search"),
     ];
 
     /// Returns the names of the categories in `bits`, in the order of ACL CAT.
@@ -178,6 +180,7 @@ pub enum CommandGroup {
     List,
     PubSub,
     Scripting,
+    Search,
     Server,
     Set,
     SortedSet,
@@ -189,7 +192,11 @@ pub enum CommandGroup {
 impl CommandGroup {
     /// Returns the module that has these commands in Redis.
     pub fn module(self) -> Option<&'static Module> {
-        (self == CommandGroup::Json).then_some(&modules::JSON)
+        match self {
+            CommandGroup::Json => Some(&modules::JSON),
+            CommandGroup::Search => Some(&modules::SEARCH),
+            _ => None,
+        }
     }
 
     pub const fn name(self) -> &'static str {
@@ -202,7 +209,7 @@ impl CommandGroup {
             CommandGroup::Geo => "geo",
             CommandGroup::Hash => "hash",
             CommandGroup::HyperLogLog => "hyperloglog",
-            CommandGroup::Json => "module",
+            CommandGroup::Json | CommandGroup::Search => "module",
             CommandGroup::List => "list",
             CommandGroup::PubSub => "pubsub",
             CommandGroup::Scripting => "scripting",

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use cairn_json::{Dialect, Error};
 
-use super::functions;
+use super::catalog;
 use super::log_directory::{LogDirectory, NewLog};
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::module_commands::{self, ModuleKeys};
@@ -80,6 +80,7 @@ fn read_options(config: &Config) -> RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
         skips_modules: config.rdb_load_skip_modules,
+        accepts_indexes: !config.cluster_enabled,
         accepts_any_version: config.rdb_version_check == VersionCheck::Relaxed,
         ..RdbReadOptions::without_length_limit()
     }
@@ -288,7 +289,7 @@ fn snapshot_field(snapshot: &Path, field: &[u8], config: &Config) -> Option<Vec<
     loop {
         match reader.next() {
             Ok(RdbEvent::Aux { name, value }) if name == field => return Some(value.to_vec()),
-            Ok(RdbEvent::Aux { .. } | RdbEvent::Library(_)) => {}
+            Ok(RdbEvent::Aux { .. } | RdbEvent::CatalogItem(_)) => {}
             _ => return None,
         }
     }
@@ -342,7 +343,7 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
         sizes: LogSizes::default(),
     };
     let new = LogDirectory::at(path).create_first()?;
-    functions::set_storage(engine, Some(&new.locked.storage))?;
+    catalog::set_storage(engine, Some(&new.locked.storage))?;
     let log = LogStore::open(&new.locked, engine, &options)?;
     engine.persistence.begin_loading(source.bytes());
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
@@ -353,7 +354,7 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
         Ok(imported)
     });
     engine.change_feeds(|feeds| feeds.set_log(None));
-    functions::set_storage(engine, None)?;
+    catalog::set_storage(engine, None)?;
     engine.persistence.end_loading();
     // The threads of the log create files, so they must stop before the directory is renamed.
     drop(log);
@@ -393,8 +394,8 @@ struct Importer<'e> {
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
-    /// If set, the code of the libraries is collected here instead of being loaded.
-    library_codes: Option<Vec<Vec<u8>>>,
+    /// If set, the items of the catalog are collected here instead of being loaded.
+    catalog_items: Option<Vec<Vec<u8>>>,
     stats: ImportStats,
 }
 
@@ -449,7 +450,7 @@ pub fn flush_all(engine: &Arc<Engine>) {
 pub struct SyncHeader {
     /// The database that is selected in the replication stream after the full sync.
     pub selected_db: DbIndex,
-    pub library_codes: Vec<Vec<u8>>,
+    pub catalog_items: Vec<Vec<u8>>,
     /// The value of [`CLUSTER_SLOT_STATES`]. Only Valkey sends it.
     pub open_slots: Vec<u8>,
     pub imports: Vec<ImportNotice>,
@@ -458,10 +459,10 @@ pub struct SyncHeader {
 /// Loads the keys in the snapshot of a primary into an empty engine that nobody else uses. Returns the rest.
 pub fn load_snapshot(snapshot: impl Read, engine: &Arc<Engine>) -> Result<SyncHeader, String> {
     let mut importer = Importer::new(engine);
-    (importer.keep_expired, importer.library_codes) = (true, Some(Vec::new()));
+    (importer.keep_expired, importer.catalog_items) = (true, Some(Vec::new()));
     importer.read_snapshot(snapshot)?;
-    let Importer { selected_db, library_codes, open_slots, imports, .. } = importer;
-    Ok(SyncHeader { selected_db, library_codes: library_codes.unwrap_or_default(), open_slots, imports })
+    let Importer { selected_db, catalog_items, open_slots, imports, .. } = importer;
+    Ok(SyncHeader { selected_db, catalog_items: catalog_items.unwrap_or_default(), open_slots, imports })
 }
 
 impl<'e> Importer<'e> {
@@ -489,7 +490,7 @@ impl<'e> Importer<'e> {
             imports: Vec::new(),
             now_ms: clock::unix_ms(),
             keep_expired: engine.config.load().import_mode || engine.is_replica(),
-            library_codes: None,
+            catalog_items: None,
             stats: ImportStats::default(),
         }
     }
@@ -538,7 +539,10 @@ impl<'e> Importer<'e> {
                             })
                             .collect(),
                     };
-                    failures.iter().try_for_each(|failure| self.skip_or_fail(failure, &place))?;
+                    failures
+                        .iter()
+                        .filter(|failure| !module_keys.skip_if_about_index(failure))
+                        .try_for_each(|failure| self.skip_or_fail(failure, &place))?;
                     self.engine.persistence.load_progress.loaded_bytes.store(done, Ordering::Relaxed);
                 }
                 AofEvent::Time(_) | AofEvent::FileEnd => {}
@@ -619,12 +623,12 @@ impl<'e> Importer<'e> {
                 }
                 Ok(())
             }
-            RdbEvent::Library(code) => match &mut self.library_codes {
+            RdbEvent::CatalogItem(code) => match &mut self.catalog_items {
                 Some(codes) => {
                     codes.push(code.to_vec());
                     Ok(())
                 }
-                None => functions::load_library(self.engine, code),
+                None => catalog::load_item(self.engine, code),
             },
             RdbEvent::SkippedKey(_)
             | RdbEvent::Aux { .. }

@@ -365,7 +365,7 @@ impl LiveReader {
                 held: Mutex::default(),
             });
             let reader = (slot.db_mut(index))
-                .update(at, |entry| ValueReader::new(entry, items, output.clone(), self.memory.clone()));
+                .rearrange(at, |entry| ValueReader::new(entry, items, output.clone(), self.memory.clone()));
             let value = Arc::new(LargeValue { slot: id, hash, reader, output });
             progress.values.entry((index, hash)).or_default().push(value.clone());
             self.large_values.lock().push_back(value);
@@ -384,7 +384,7 @@ impl LiveReader {
         let Some(values) = progress.values.get_mut(&(key.db, value.hash)) else { return true };
         let Some(index) = values.iter().position(|other| Arc::ptr_eq(other, value)) else { return true };
         let outcome = find(slot, key, value.hash)
-            .and_then(|at| slot.db_mut(key.db).update(at, |entry| value.reader.advance(entry, bytes).ok()));
+            .and_then(|at| slot.db_mut(key.db).rearrange(at, |entry| value.reader.advance(entry, bytes).ok()));
         match outcome {
             Some(false) => return false,
             Some(true) => value.output.items.lock().release_early(u128::MAX),

@@ -98,22 +98,21 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
     let (keyspace, dialect) = (&engine.keyspace, dialect_for(path, config));
     let thread_count = snapshot_threads::count_for(used_memory_bytes).min(THREADS_MAX);
-    let (readers, observer, libraries) = loop {
+    let (readers, observer, catalog) = loop {
         let unsaved = engine.unsaved_slots();
         let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
         let readers =
             Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
         let observer = Arc::new(SaveObserver { engine: engine.clone(), readers: readers.clone() });
         // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
-        let (observer, libraries) =
-            engine.change_feeds(|feeds| (feeds.add_observer(observer), engine.scripting.libraries.current()));
+        let (observer, catalog) = engine.change_feeds(|feeds| (feeds.add_observer(observer), engine.catalog.current()));
         // A move may have begun or ended meanwhile.
         if engine.unsaved_slots() == unsaved {
-            break (readers, observer, libraries);
+            break (readers, observer, catalog);
         }
     };
     engine.persistence.fix_save_content();
-    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
+    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, catalog.items()).map_err(failed)?;
     let (first_error, pacer, to) = (OnceLock::new(), new_pacer(), file.writer());
     let must_stop = || first_error.get().is_some() || pacer.is_cancelled();
     let check = || if must_stop() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };

@@ -8,9 +8,9 @@
 //! ```
 //! The server and the offline tool use the same parts.
 
+pub mod catalog;
 mod checkpoint_tuning;
 pub mod cluster_config;
-pub mod functions;
 pub mod import;
 mod initial_log_writer;
 mod live_reader;

@@ -6,6 +6,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::user_data;
 use crate::execution::CommandLookup;
+use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::{DbIndex, Keyspace};
 
 /// The writes of vector sets. The commands of other modules begin with a prefix and a dot, such as `BF.ADD`.
@@ -78,6 +79,18 @@ impl ModuleKeys {
             _ => {}
         }
         None
+    }
+
+    /// Returns true if the failed command is about an index. Then it counts as a skipped command of a module, because
+    /// the index needs something that Cairn lacks, such as a vector field.
+    pub fn skip_if_about_index(&mut self, failure: &CommandFailure) -> bool {
+        let is_skipped = failure.is_about_index && failure.cause == FailureCause::Command;
+        if is_skipped {
+            tracing::warn!("An index is incomplete or missing, because {}", failure.text);
+            self.seen.insert("FT".into());
+            self.skipped_commands += 1;
+        }
+        is_skipped
     }
 
     fn remove(&mut self, key: &[u8]) -> Option<String> {

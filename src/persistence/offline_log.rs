@@ -15,7 +15,7 @@ use super::log_directory::{LogDirectory, UNFINISHED_FILE_NAME};
 use super::slot_history;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
-use crate::engine::script::library_file;
+use crate::engine::catalog;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
 use crate::log::journal_recovery::{
@@ -34,7 +34,7 @@ pub struct OfflineLog {
     pub version: TablespaceVersion,
     /// The recovered journal. If it cannot be read, the last changes of every slot may be missing.
     pub journal: Result<RecoveredJournal, JournalRecoveryError>,
-    /// Code of each function library, or the reason why it cannot be read.
+    /// The items of the catalog, or the reason why they cannot be read.
     pub functions: Result<Vec<Vec<u8>>, String>,
     /// Used if the journal cannot be read.
     empty_index: SlotIndex,
@@ -159,7 +159,7 @@ impl OfflineLog {
         Ok(OfflineLog {
             version,
             journal,
-            functions: library_file::read(&disk),
+            functions: catalog::file::read(&disk),
             empty_index: SlotIndex::build(&[], &mut || ()),
             disk,
             _lock: lock,

@@ -13,7 +13,7 @@ use super::log_directory::LogDirectory;
 use super::offline_log::OfflineLog;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::timestamp;
-use crate::engine::script::library_file;
+use crate::engine::catalog;
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -54,7 +54,7 @@ pub(super) fn check_restorable(version: &TablespaceVersion, moment_ms: u64) -> R
 }
 
 /// Writes the data set as it was at `moment_ms` to a new log in the directory `into`. The new log also gets the current
-/// function libraries, if they can be read. Calls `step` for each slot. After an error, no new log remains.
+/// catalog, if it can be read. Calls `step` for each slot. After an error, no new log remains.
 pub fn restore(
     offline_log: &OfflineLog,
     moment_ms: u64,
@@ -67,7 +67,7 @@ pub fn restore(
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
     let functions = offline_log.functions.iter().flatten().map(Vec::as_slice);
-    let written = library_file::write(functions, storage)
+    let written = catalog::file::write(functions, storage)
         .and_then(|_| write_slots(offline_log, &last_sequences, storage.clone(), step));
     let stats = written.map_err(|error| format!("{}: {error}", into.display()))?;
     new.activate().map(|()| stats)

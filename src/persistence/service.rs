@@ -33,7 +33,7 @@ use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, IdleCorePacer};
 use super::replication::discarded_writes;
 use super::write_activity::{ActivityWatch, WriteActivity};
-use super::{functions, offline_log};
+use super::{catalog, offline_log};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -188,6 +188,7 @@ impl PersistenceService {
         drop(progress_logger);
         let log = service.log.lock().clone();
         service.update_log_status(log.as_deref());
+        engine.open_indexes();
         engine.persistence.end_loading();
         Ok(Arc::new(service))
     }
@@ -216,7 +217,7 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
-        functions::load_all(&self.engine, &locked)?;
+        catalog::load_all(&self.engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));

@@ -53,17 +53,17 @@ pub struct SnapshotWriter<W: Write> {
 }
 
 impl<W: Write> SnapshotWriter<W> {
-    /// Writes the start of a snapshot: header and function libraries.
+    /// Writes the start of a snapshot: header and catalog.
     pub fn begin<'l>(
         to: W,
         config: &Config,
         options: RdbWriteOptions,
         used_memory_bytes: u64,
-        libraries: impl Iterator<Item = &'l [u8]>,
+        catalog: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotWriter<W>> {
         let mut writer = RdbWriter::new(to, options)?;
         writer.write_header(clock::unix_ms() / 1000, used_memory_bytes, false)?;
-        libraries.into_iter().try_for_each(|code| writer.write_library(code))?;
+        writer.write_catalog(catalog)?;
         let delay = Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0));
         Ok(SnapshotWriter {
             writer,
@@ -154,21 +154,20 @@ impl Write for AutosyncFile {
 }
 
 impl SnapshotFile {
-    /// Creates the file under a temporary name, and writes the header and the function libraries.
+    /// Creates the file under a temporary name, and writes the header and the catalog.
     pub fn create<'l>(
         path: &Path,
         config: &Config,
         dialect: RdbDialect,
         used_memory_bytes: u64,
-        libraries: impl Iterator<Item = &'l [u8]>,
+        catalog: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotFile> {
         let temporary = temporary_path(path);
         let file = File::create(&temporary)?;
         // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
         let _ = file.try_lock();
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
-        let mut keys =
-            SnapshotWriter::begin(file, config, write_options(config, dialect), used_memory_bytes, libraries)?;
+        let mut keys = SnapshotWriter::begin(file, config, write_options(config, dialect), used_memory_bytes, catalog)?;
         if config.appendonly {
             keys.writer.write_aux(DATA_IN_LOG, b"1")?;
         }

@@ -54,7 +54,7 @@ pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(&[u8]) -
             // These counts would include keys that are left out.
             RdbEvent::SlotInfo { .. } => false,
             RdbEvent::SlotImport { .. } => true,
-            RdbEvent::Aux { .. } | RdbEvent::SelectDb(_) | RdbEvent::ResizeDb { .. } | RdbEvent::Library(_) => true,
+            RdbEvent::Aux { .. } | RdbEvent::SelectDb(_) | RdbEvent::ResizeDb { .. } | RdbEvent::CatalogItem(_) => true,
         };
     }
 }
@@ -86,7 +86,7 @@ mod tests {
     fn file(keys: impl Iterator<Item = (u8, usize)>) -> Vec<u8> {
         let mut writer =
             RdbWriter::new(Vec::new(), RdbWriteOptions { compression: false, ..Default::default() }).unwrap();
-        writer.write_library(b"code").unwrap();
+        writer.write_catalog([&b"code"[..]].into_iter()).unwrap();
         writer.select_db(3).unwrap();
         for (name, length) in keys {
             let expiry_ms = (length % 2 == 0).then_some(5);

@@ -8,6 +8,7 @@
 //! filter                              copies some keys of an RDB file
 //! payload                             payloads of DUMP and RESTORE: one value
 //! libraries                           payloads of FUNCTION DUMP and FUNCTION RESTORE
+//! indexes/                            the definitions of indexes in RDB files
 //! aof/                                append-only files: an optional RDB file, then commands
 //! checksum_writer                     a buffer that counts bytes and computes checksums
 //! ```
@@ -17,6 +18,7 @@ pub mod aof;
 mod checksum_writer;
 pub mod convert;
 pub mod filter;
+mod indexes;
 pub mod libraries;
 pub mod payload;
 mod reader;

@@ -7,6 +7,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
+use cairn_search::NamedDefinition;
+
+use super::indexes;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
@@ -30,6 +33,8 @@ pub struct RdbReadOptions {
     pub string_bytes_max: u64,
     /// Whether the data of modules gives [`RdbEvent::ModuleData`] instead of an error.
     pub skips_modules: bool,
+    /// If false, the definitions of indexes count as data of a module.
+    pub accepts_indexes: bool,
     /// Whether to read a file with an unknown version (`rdb-version-check`). An unknown type is still an error.
     pub accepts_any_version: bool,
 }
@@ -41,6 +46,7 @@ impl Default for RdbReadOptions {
             string_bytes_max: 512 << 20,
             limits: EncodingLimits::default(),
             skips_modules: false,
+            accepts_indexes: true,
             accepts_any_version: false,
         }
     }
@@ -89,8 +95,8 @@ pub enum RdbEvent<'a> {
         module: String,
         key: Option<&'a [u8]>,
     },
-    /// The code of a function library.
-    Library(&'a [u8]),
+    /// The code of a function library, or an encoded [`NamedDefinition`].
+    CatalogItem(&'a [u8]),
     /// The file is complete and its checksum is correct.
     End,
 }
@@ -104,6 +110,8 @@ pub struct RdbReader<R> {
     /// Name of the current key or AUX field.
     name: Vec<u8>,
     aux: Vec<u8>,
+    /// The indexes that were read, but not yet returned.
+    indexes: std::vec::IntoIter<NamedDefinition>,
     attributes: KeyAttributes,
     value: ValueBuffer,
 }
@@ -163,6 +171,7 @@ impl<R: Read> RdbReader<R> {
             skips_values: false,
             name,
             aux,
+            indexes: Vec::new().into_iter(),
             attributes: KeyAttributes::default(),
             value,
         })
@@ -200,6 +209,10 @@ impl<R: Read> RdbReader<R> {
         }
         let mut attributes = std::mem::take(&mut self.attributes);
         let (offset, type_byte) = loop {
+            if let Some(index) = self.indexes.next() {
+                self.aux = index.encode();
+                return Ok(RdbEvent::CatalogItem(&self.aux));
+            }
             let offset = self.source.offset();
             let source = &mut self.source;
             match source.read_byte()? {
@@ -242,7 +255,7 @@ impl<R: Read> RdbReader<R> {
                 opcode::FREQUENCY => attributes.frequency = Some(source.read_byte()?),
                 opcode::FUNCTION => {
                     source.read_string(&mut self.aux)?;
-                    return Ok(RdbEvent::Library(&self.aux));
+                    return Ok(RdbEvent::CatalogItem(&self.aux));
                 }
                 opcode::FUNCTION_PRE_GA => {
                     return Err(RdbError {
@@ -252,8 +265,13 @@ impl<R: Read> RdbReader<R> {
                 }
                 opcode::MODULE_AUX => {
                     let id = source.read_length()?;
-                    if module_data::skip_aux(source)? {
-                        return self.module_event(offset, module_data::name(id), false);
+                    let indexes = match indexes::has_id(id) && self.options.accepts_indexes {
+                        true => indexes::read(source, id)?,
+                        false => (!module_data::skip_aux(source)?).then(Vec::new),
+                    };
+                    match indexes {
+                        Some(indexes) => self.indexes = indexes.into_iter(),
+                        None => return self.module_event(offset, module_data::name(id), false),
                     }
                 }
                 opcode::END => {
@@ -349,7 +367,7 @@ mod tests {
                     line += &saved.idle_seconds.map_or(String::new(), |idle| format!(" idle {idle}"));
                     line + &saved.frequency.map_or(String::new(), |frequency| format!(" used {frequency}"))
                 }
-                Ok(RdbEvent::Library(code)) => format!("library {}", code.escape_ascii()),
+                Ok(RdbEvent::CatalogItem(code)) => format!("library {}", code.escape_ascii()),
                 Ok(RdbEvent::End) => break,
                 Ok(other) => format!("{other:?}"),
                 Err(error) => {

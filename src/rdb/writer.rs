@@ -5,7 +5,10 @@
 
 use std::io::{self, Write};
 
+use cairn_search::NamedDefinition;
+
 use super::checksum_writer::ChecksumWriter;
+use super::indexes;
 use crate::base::number::DecimalText;
 use crate::base::version::REDIS_VERSION;
 use crate::store::DbIndex;
@@ -68,10 +71,18 @@ impl<W: Write> RdbWriter<W> {
         self.encoder.write_string(value)
     }
 
-    /// Writes a function library. Libraries must come before the first database.
-    pub fn write_library(&mut self, code: &[u8]) -> io::Result<()> {
-        self.encoder.write_byte(opcode::FUNCTION)?;
-        self.encoder.write_string(code)
+    /// Writes the code of function libraries, and encoded [`NamedDefinition`]s. They must come before the first database.
+    pub fn write_catalog<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> io::Result<()> {
+        let mut definitions = Vec::new();
+        for entry in entries {
+            if let Some(definition) = NamedDefinition::decode(entry) {
+                definitions.push(definition);
+            } else {
+                self.encoder.write_byte(opcode::FUNCTION)?;
+                self.encoder.write_string(entry)?;
+            }
+        }
+        if definitions.is_empty() { Ok(()) } else { indexes::write(&mut self.encoder, &definitions) }
     }
 
     /// Starts a database. The following keys belong to it.

@@ -33,6 +33,8 @@ pub struct CommandFailure {
     pub cause: FailureCause,
     /// True if the command, its transaction or its script may have changed keys. Then it must not run again.
     pub may_have_changed: bool,
+    /// True for FT.CREATE and the like.
+    pub is_about_index: bool,
 }
 
 /// The reason why a command failed.
@@ -95,6 +97,7 @@ mod tests {
     #[test]
     fn the_directive_decides_unless_a_failure_is_temporary() {
         let failures = [FailureCause::Command, FailureCause::ServerState].map(|cause| CommandFailure {
+            is_about_index: false,
             text: String::new(),
             cause,
             may_have_changed: false,

@@ -28,7 +28,7 @@ use super::history::{History, StreamPoint};
 use super::link_error::{LinkError, ReplyFault};
 use super::primary_start::ReplicaHistory;
 use super::psync::{Exactness, PsyncReply};
-use super::replica_options::JSON_CAPABILITY;
+use super::replica_options::{JSON_CAPABILITY, SEARCH_CAPABILITY};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
@@ -332,7 +332,19 @@ impl Handshake {
         }
         add(
             HandshakeStep::Capabilities,
-            &["REPLCONF", "capa", "eof", "capa", "psync2", "capa", slot_copy::CAPABILITY, "capa", JSON_CAPABILITY],
+            &[
+                "REPLCONF",
+                "capa",
+                "eof",
+                "capa",
+                "psync2",
+                "capa",
+                slot_copy::CAPABILITY,
+                "capa",
+                JSON_CAPABILITY,
+                "capa",
+                SEARCH_CAPABILITY,
+            ],
         );
         add(HandshakeStep::Version, &["REPLCONF", "version", VALKEY_VERSION]);
         if let Some(node_id) = node_id {
@@ -409,7 +421,7 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
-        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy capa cairn-json REPLCONF version 9.0.0";
+        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy capa cairn-json capa cairn-search REPLCONF version 9.0.0";
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(

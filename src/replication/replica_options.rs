@@ -19,6 +19,8 @@ const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
 /// A Cairn that has JSON documents announces this capability.
 pub const JSON_CAPABILITY: &str = "cairn-json";
+/// A Cairn that has indexes announces this capability.
+pub const SEARCH_CAPABILITY: &str = "cairn-search";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,7 @@ pub struct ReplicaOptions {
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
     pub supports_json: bool,
+    pub supports_search: bool,
     /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
@@ -97,6 +100,7 @@ impl ReplicaOptions {
                 b"rdb-channel-repl" => self.is_redis_8 = true,
                 word if word == slot_copy::CAPABILITY.as_bytes() => self.supports_slot_copy = true,
                 word if word == JSON_CAPABILITY.as_bytes() => self.supports_json = true,
+                word if word == SEARCH_CAPABILITY.as_bytes() => self.supports_search = true,
                 // Cairn does not need other capabilities.
                 _ => {}
             },
@@ -148,8 +152,10 @@ impl ReplicaOptions {
 
     fn shows_lack_of(&self, feature: Feature) -> bool {
         if self.supports_slot_copy {
-            // An older Cairn would stop at the first JSON write, and could no longer take over.
-            return feature == Feature::Json && self.supports_psync2 && !self.supports_json && !self.rdb_only;
+            // An older Cairn would stop at the first such write, and could no longer take over.
+            let lacks =
+                feature == Feature::Json && !self.supports_json || feature == Feature::Search && !self.supports_search;
+            return lacks && self.supports_psync2 && !self.rdb_only;
         }
         self.skips_unknown_commands()
             && match feature {
@@ -163,6 +169,8 @@ impl ReplicaOptions {
                 Feature::Json => self.has_version,
                 // `on_probe` decides this, because it matters only if the replica has a JSON module.
                 Feature::JsonPaths => false,
+                // The module of Valkey has other commands and another format.
+                Feature::Search => self.has_version,
             }
     }
 

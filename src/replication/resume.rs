@@ -32,8 +32,8 @@ pub enum Doubt {
     IncompleteData,
     /// The log has changes that the stream lacks, or it has lost changes.
     OtherRecords,
-    /// The function libraries were changed while the server was stopped.
-    OtherLibraries,
+    /// The catalog was changed while the server was stopped.
+    OtherCatalog,
     /// The process ended during a change that the records do not show.
     InterruptedChange,
 }
@@ -51,7 +51,7 @@ impl fmt::Display for Doubt {
             Doubt::NotSynced => "the machine has stopped before the server",
             Doubt::IncompleteData => "some slots are refused",
             Doubt::OtherRecords => "the log and the stored stream have different changes",
-            Doubt::OtherLibraries => "the function libraries are not those of the stored stream",
+            Doubt::OtherCatalog => "the function libraries or the indexes are not those of the stored stream",
             Doubt::InterruptedChange => "the server has ended in the middle of a change",
         })
     }
@@ -63,8 +63,8 @@ pub struct LoadedLog<'a> {
     /// The last sequence number of each slot.
     pub sequences: &'a [u64],
     pub has_refused_slots: bool,
-    /// Digest of the function libraries.
-    pub libraries: u64,
+    /// Digest of the catalog.
+    pub catalog_digest: u64,
     /// Names the run of the operating system. Empty if it is unknown.
     pub boot_id: &'a [u8],
 }
@@ -170,8 +170,8 @@ fn check_records(stored: &StoredStream, log: LoadedLog<'_>) -> Result<(), Doubt>
         Err(Doubt::OtherRecords)
     } else if lanes.iter().any(|lane| lane.is_in_doubt) {
         Err(Doubt::InterruptedChange)
-    } else if header.libraries != 0 && header.libraries != log.libraries {
-        Err(Doubt::OtherLibraries)
+    } else if header.catalog_digest != 0 && header.catalog_digest != log.catalog_digest {
+        Err(Doubt::OtherCatalog)
     } else {
         Ok(())
     }

@@ -28,8 +28,8 @@ const ATTEMPTS_MAX: u32 = 3;
 pub enum RewindError {
     /// The effect of a command is not limited to known slots.
     UnknownSlots,
-    /// A command changes the function libraries. Only a full sync replaces their file and the keys atomically.
-    ChangedLibraries,
+    /// A command changes the catalog. Only a full sync replaces its file and the keys atomically.
+    ChangedCatalog,
     /// The primary cannot send a copy of some slots.
     NoSlotCopies,
     /// Missed commands have moved data between diverged slots and other slots. The value has all slots that the copy
@@ -78,7 +78,7 @@ impl fmt::Display for RewindError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RewindError::UnknownSlots => out.write_str("the effect of a command is not limited to known slots"),
-            RewindError::ChangedLibraries => out.write_str("a command has changed the function libraries"),
+            RewindError::ChangedCatalog => out.write_str("a command has changed the function libraries or the indexes"),
             RewindError::NoSlotCopies => out.write_str("the primary cannot send single slots"),
             RewindError::MoreSlots(slots) => write!(out, "later commands make it need {} slots", slots.len()),
             RewindError::WrongCopy => out.write_str("the primary has sent another copy than the requested one"),
@@ -147,7 +147,7 @@ impl RewindState {
             RewindError::MoreSlots(slots) => self.retry_with(slots),
             RewindError::Cancelled | RewindError::WrongCopy => self.on_link_failure(),
             RewindError::UnknownSlots
-            | RewindError::ChangedLibraries
+            | RewindError::ChangedCatalog
             | RewindError::NoSlotCopies
             | RewindError::Stream(_)
             | RewindError::Copy(_)
@@ -204,7 +204,7 @@ impl DivergedSlots {
         match reach {
             Reach::Nothing | Reach::Multi | Reach::Exec => {}
             Reach::Keys { slots, .. } => slots.iter().for_each(|slot| _ = self.0.insert(*slot)),
-            Reach::Libraries => return Err(RewindError::ChangedLibraries),
+            Reach::Catalog => return Err(RewindError::ChangedCatalog),
             Reach::Everything | Reach::Server | Reach::Unknown => return Err(RewindError::UnknownSlots),
         }
         Ok(())
@@ -217,7 +217,7 @@ impl DivergedSlots {
             return match reach {
                 Reach::Everything => Ok(Replay::Run),
                 Reach::Nothing | Reach::Multi | Reach::Exec => Ok(Replay::Skip),
-                Reach::Libraries => Err(RewindError::ChangedLibraries),
+                Reach::Catalog => Err(RewindError::ChangedCatalog),
                 Reach::Server | Reach::Unknown | Reach::Keys { .. } => Err(RewindError::UnknownSlots),
             };
         };
@@ -447,7 +447,7 @@ mod tests {
 
     #[test]
     fn commands_with_unknown_slots_prevent_a_rewind() {
-        for reach in [Reach::Everything, Reach::Libraries, Reach::Server, Reach::Unknown] {
+        for reach in [Reach::Everything, Reach::Catalog, Reach::Server, Reach::Unknown] {
             assert!(DivergedSlots::default().add_discarded(&reach).is_err());
             assert_eq!(DivergedSlots::default().add_missed(&reach).is_ok(), reach == Reach::Everything);
         }

@@ -4,7 +4,7 @@
 //! ```text
 //! Magic --CAIRNCPY--> Start --start frame--> Content --end frame--> Complete
 //!                                             |   ^
-//!                                             +---+  a library, or records
+//!                                             +---+  an item of the catalog, or records
 //! ```
 //! The records of one slot are in the order in which they must run. The records of different slots can be mixed in any
 //! way. So several threads can write one copy, and several threads can load it. A slot of the copy without records is
@@ -28,7 +28,7 @@ const HEADER_BYTES: usize = 16;
 #[repr(u8)]
 enum FrameKind {
     Start = 1,
-    Library = 2,
+    CatalogItem = 2,
     Records = 3,
     End = 4,
 }
@@ -48,8 +48,8 @@ pub struct CopyStart {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {
     Start(CopyStart),
-    /// The code of a function library.
-    Library(Vec<u8>),
+    /// A function library, or the definition of an index.
+    CatalogItem(Vec<u8>),
     Records(Records),
     /// The copy is complete, and no frame is missing.
     End,
@@ -145,11 +145,11 @@ pub fn encode_start(start: &CopyStart) -> Vec<u8> {
     [&MAGIC[..], &frame(FrameKind::Start, &content)].concat()
 }
 
-pub fn encode_library(code: &[u8]) -> Vec<u8> {
-    frame(FrameKind::Library, code)
+pub fn encode_catalog_item(code: &[u8]) -> Vec<u8> {
+    frame(FrameKind::CatalogItem, code)
 }
 
-/// Returns the last frame. `content_frames` is the number of frames with libraries and records.
+/// Returns the last frame. `content_frames` is the number of frames with items of the catalog and with records.
 pub fn encode_end(content_frames: u64) -> Vec<u8> {
     frame(FrameKind::End, &content_frames.to_le_bytes())
 }
@@ -237,9 +237,9 @@ impl CopyDecoder {
                 self.state = CopyState::Content { slots: Box::new(start.slots.iter().copied().collect()), frames: 0 };
                 Ok(Frame::Start(start))
             }
-            (CopyState::Content { frames, .. }, FrameKind::Library) => {
+            (CopyState::Content { frames, .. }, FrameKind::CatalogItem) => {
                 *frames += 1;
-                Ok(Frame::Library(content))
+                Ok(Frame::CatalogItem(content))
             }
             (CopyState::Content { frames, slots }, FrameKind::Records) => {
                 *frames += 1;
@@ -261,7 +261,7 @@ fn decode_header(bytes: &[u8]) -> Result<FrameHeader, CopyError> {
     if crc32fast::hash(&bytes[..12]) != (header >> 96) as u32 {
         return Err(CopyError::Checksum);
     }
-    let kinds = [FrameKind::Start, FrameKind::Library, FrameKind::Records, FrameKind::End];
+    let kinds = [FrameKind::Start, FrameKind::CatalogItem, FrameKind::Records, FrameKind::End];
     let kind = kinds.into_iter().find(|kind| *kind as u8 == bytes[0]).ok_or(CopyError::UnknownKind(bytes[0]))?;
     Ok(FrameHeader { kind, content_bytes: header as u64 >> 8, content_checksum: (header >> 64) as u32 })
 }

@@ -28,8 +28,8 @@ pub enum Reach {
     },
     /// All slots: FLUSHALL, FLUSHDB, SWAPDB. The result for one slot does not depend on the other slots.
     Everything,
-    /// The function libraries: FUNCTION.
-    Libraries,
+    /// The function libraries or the definitions of indexes: FUNCTION, FT.CREATE and the like.
+    Catalog,
     /// The state of the server, but no data: CLUSTER SETSLOT.
     Server,
     Unknown,

@@ -482,7 +482,7 @@ fn a_library_can_have_more_functions_than_mlua_has_references() {
     let server = server();
     let code = "#!lua name=many\nfor i = 1, 9000 do redis.register_function('f' .. i, function() return i end) end";
     // Without a time limit, because the machine may be busy.
-    crate::persistence::functions::load_library(&server.engine, code.as_bytes()).unwrap();
+    crate::persistence::catalog::load_item(&server.engine, code.as_bytes()).unwrap();
     { server }.expect(&[("FCALL f1 0", ":1\r\n"), ("FCALL f9000 0", ":9000\r\n")]);
 }
 

@@ -1,14 +1,15 @@
 //! The whole keyspace: all slots, and the settings and the observer that they share.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
 use super::access_clock::{AccessClock, ClockFormat};
 use super::db_slots::DbSlots;
 use super::entry_table::EntryPosition;
+use super::indexer::KeyIndexer;
 use super::key_counts::KeyCounts;
 use super::lhd_clock::LhdTime;
 use super::occupied_slots::OccupiedSlots;
@@ -32,6 +33,7 @@ pub struct Keyspace {
     /// True if there is an installed observer. Can be read without locking `observers`.
     has_observers: AtomicBool,
     observers: RwLock<Observers>,
+    indexer: OnceLock<Arc<dyn KeyIndexer>>,
     /// The packed [`ClockFormat`] of the access clocks.
     clock_format: AtomicU64,
     pub lhd_time: Box<LhdTime>,
@@ -50,6 +52,8 @@ mod change_flag {
     /// The log is off. Normally, appending a log record increments the slot's sequence number. Without a log, each
     /// change must do this itself.
     pub const UNLOGGED: u8 = 2;
+    /// At least one index exists.
+    pub const INDEXED: u8 = 4;
 }
 
 /// The installed observers.
@@ -108,6 +112,7 @@ impl Keyspace {
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
             has_observers: AtomicBool::new(false),
             observers: RwLock::default(),
+            indexer: OnceLock::new(),
             clock_format: AtomicU64::new(ClockFormat::Lru.pack()),
             lhd_time: Box::default(),
             ignores_reads: AtomicBool::new(false),
@@ -174,6 +179,21 @@ impl Keyspace {
     #[inline]
     pub fn is_tracking_active(&self) -> bool {
         self.change_flags.load(Ordering::Relaxed) & change_flag::TRACKED != 0
+    }
+
+    /// Sets whether `indexer` gets the changes of keys. It must be the same in each call.
+    pub fn set_indexed(&self, indexer: Arc<dyn KeyIndexer>, is_indexed: bool) {
+        self.indexer.get_or_init(|| indexer);
+        self.set_change_flag(change_flag::INDEXED, is_indexed);
+    }
+
+    #[inline(always)]
+    pub(super) fn is_indexed(&self) -> bool {
+        self.change_flags.load(Ordering::Relaxed) & change_flag::INDEXED != 0
+    }
+
+    pub(super) fn indexer(&self) -> Option<&dyn KeyIndexer> {
+        self.indexer.get().map(Arc::as_ref)
     }
 
     /// Sets whether a log receives all changes. The caller must hold the global lock exclusively.

@@ -26,6 +26,7 @@ pub(crate) mod expiry_ranges;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
+pub mod indexer;
 pub mod intset;
 pub mod key_counts;
 pub mod keyspace;

@@ -13,6 +13,7 @@
 
 use std::cell::UnsafeCell;
 use std::collections::HashMap;
+use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 use std::ptr::addr_of;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
 use super::entry::Entry;
 use super::entry_table::{EntryPosition, EntryTable};
+use super::indexer::ChangedKeys;
 use super::key_counts::OpenChange;
 use super::other_dbs::{ListedKeys, OtherDbs};
 use super::spin_lock::SpinLock;
@@ -392,6 +394,7 @@ impl<'a> SlotRef<'a> {
             slot: self.slot,
             keyspace: self.keyspace,
             open_change: None,
+            changed_keys: ManuallyDrop::new(None),
             _held: lock_order::mark_held(LockRank::Slot, self.address()),
         }
     }
@@ -439,6 +442,8 @@ pub struct SlotGuard<'a> {
     pub(super) keyspace: &'a Keyspace,
     /// Set by the first change of a count.
     pub(super) open_change: Option<OpenChange<'a>>,
+    /// The changes that the indexes have not seen yet. `drop` takes them, so `ManuallyDrop` saves a second test.
+    pub(super) changed_keys: ManuallyDrop<Option<Box<ChangedKeys>>>,
     _held: lock_order::HeldLock,
 }
 
@@ -500,6 +505,9 @@ impl DerefMut for SlotGuard<'_> {
 impl Drop for SlotGuard<'_> {
     #[inline]
     fn drop(&mut self) {
+        if self.changed_keys.is_some() {
+            self.update_indexes();
+        }
         self.slot.lock.unlock();
     }
 }

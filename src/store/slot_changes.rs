@@ -22,12 +22,14 @@ impl<'k> SlotGuard<'k> {
 
     /// Removes the database with all its keys and returns it.
     pub fn take_db(&mut self, index: DbIndex) -> Db {
+        self.note_replaced_db(index);
         self.change_db(index, |slot, _| slot.take_keys(index))
     }
 
     /// Stores `db` in place of a database that was taken.
     pub fn put_db(&mut self, index: DbIndex, db: Db) {
         self.change_db(index, |slot, hasher| slot.put_keys(index, db, hasher));
+        self.note_replaced_db(index);
     }
 
     pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex) {

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use cairn_search::NamedDefinition;
+
 use super::ToolStatus;
 use super::progress::progress_bar;
 use crate::base::quoting::{one_line, quote};
@@ -45,11 +47,12 @@ pub struct ExportArguments {
 enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
-    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8. JSON documents need RedisJSON
+    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8. JSON documents need RedisJSON,
+    /// and indexes RediSearch
     Redis8,
     /// Valkey 9 and later
     Valkey,
-    /// Like redis7, with the module RedisJSON
+    /// Like redis7, with the modules RedisJSON and RediSearch
     RedisStack,
     /// Like valkey, with the module valkey-json
     ValkeyJson,
@@ -76,6 +79,10 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let (mut libraries, mut unfit, lua) = (Vec::new(), Vec::new(), LuaEngine::new(false));
     for code in offline_log.functions.iter().flatten() {
         match arguments.peer {
+            Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(index) = NamedDefinition::decode(code) => {
+                unfit.push(format!("the index \"{}\" needs RediSearch", index.name.escape_ascii()));
+            }
+            _ if NamedDefinition::is_encoded(code) => libraries.push(code.as_slice()),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
             {

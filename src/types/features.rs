@@ -17,10 +17,11 @@ pub enum Feature {
     Redis8Commands,
     Json,
     JsonPaths,
+    Search,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 8] = [
+    pub const ALL: [Feature; 9] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -29,6 +30,7 @@ impl Feature {
         Feature::Redis8Commands,
         Feature::Json,
         Feature::JsonPaths,
+        Feature::Search,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -72,6 +74,7 @@ impl Feature {
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
+            Feature::Search => Some("FT.CREATE"),
         }
     }
 
@@ -81,7 +84,7 @@ impl Feature {
             Feature::FieldExpiry => Some(12),
             Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
             Feature::Redis8Data => Some(14),
-            Feature::LuaServerName | Feature::Json | Feature::JsonPaths => None,
+            Feature::LuaServerName | Feature::Json | Feature::JsonPaths | Feature::Search => None,
         }
     }
 
@@ -96,6 +99,7 @@ impl Feature {
             Feature::Redis8Commands => "redis8-commands",
             Feature::Json => "json",
             Feature::JsonPaths => "redis8-paths",
+            Feature::Search => "search",
         }
     }
 
@@ -109,6 +113,7 @@ impl Feature {
             Feature::Redis8Commands => "the writes of newer commands of Redis 8",
             Feature::Json => "JSON documents",
             Feature::JsonPaths => "JSON writes that have another meaning in Redis Stack",
+            Feature::Search => "indexes",
         }
     }
 
@@ -123,20 +128,22 @@ impl Feature {
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
             Feature::JsonPaths => "Cairn, or Redis 8 with repl-rdb-channel yes",
+            Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.8 or later",
         }
     }
 
     #[inline]
-    pub fn bit(self) -> u8 {
+    pub fn bit(self) -> u16 {
         1 << self as u8
     }
 }
 
-const _: () = assert!(Feature::ALL.len() <= u8::BITS as usize, "the file `replication` has one byte for the features");
+const _: () =
+    assert!(Feature::ALL.len() <= u16::BITS as usize, "the file `replication` has two bytes for the features");
 
 /// A set of features, with the [`Feature::bit`] of each member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Features(pub u8);
+pub struct Features(pub u16);
 
 impl Features {
     #[inline]

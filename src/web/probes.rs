@@ -15,6 +15,8 @@ pub(super) fn why_not_ready(engine: &Engine) -> Option<&'static str> {
         Some("The replica has no link to its primary.")
     } else if let Some(obstacle) = obstacle {
         Some(obstacle.description())
+    } else if engine.indexes.are_rebuilding() {
+        Some("The indexes are being rebuilt.")
     } else if engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(false) {
         Some("The cluster is down.")
     } else {

@@ -12,10 +12,9 @@ import io
 import json
 import re
 import sys
-from pathlib import Path
 from random import Random, randrange
 
-from servers import redis_with_json
+from servers import redis_with_search
 
 # No two of these words have the same stem. Each list has the forms of one word.
 WORDS = [["run", "runs", "Running"], ["dog", "dogs"], ["fast"], ["cat", "CATS"], ["häuser"], ["a_b"], ["x\\-y"], ["12"]]
@@ -207,8 +206,8 @@ def main():
     parser.add_argument("--seed", type=int, default=randrange(1 << 32))
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}", file=sys.stderr)
-    random, module = Random(arguments.seed), Path(arguments.modules).resolve() / "redisearch.so"
-    with redis_with_json(arguments.modules, "--loadmodule", module) as redis:
+    random = Random(arguments.seed)
+    with redis_with_search(arguments.modules) as redis:
         lines = [line for _ in range(arguments.indexes) for line in record(redis.client, random, arguments.queries)]
         lines += record_formulas(redis.client, random, arguments.indexes * arguments.queries)
     for line in lines:

@@ -1,5 +1,6 @@
 """Servers on the loopback address, and a client that keeps the bytes of each reply."""
 
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -88,8 +89,24 @@ class Server:
         return (self.folder / "log").read_text()
 
 
+def copy_log(cairn, log):
+    """Stops the server, and copies its compacted log without the unused space."""
+    cairn.client("BGREWRITEAOF")
+    wait_until("the log is compacted", lambda: cairn.client.info("aof_rewrite_in_progress") == "0")
+    cairn.process.terminate()
+    cairn.process.wait()
+    shutil.copytree(cairn.folder / "cairn-log", log, ignore=shutil.ignore_patterns("spare-*", "lock"))
+    for segment in log.glob("journal-*"):
+        data = segment.read_bytes()
+        segment.write_bytes(data[: (len(data.rstrip(b"\0")) + 7) // 8 * 8 + 64])
+
+
 def redis_with_json(modules, *options, prepare=None):
     return Server(REDIS, "--loadmodule", Path(modules).resolve() / "rejson.so", *options, prepare=prepare)
+
+
+def redis_with_search(modules, *options, prepare=None):
+    return redis_with_json(modules, "--loadmodule", Path(modules).resolve() / "redisearch.so", *options, prepare=prepare)
 
 
 def redis_stack(modules, *options, prepare=None):

@@ -87,9 +87,10 @@ fn version_2_of_the_stored_stream_is_read() {
     let stored = StoredStream::read(&disk).unwrap().unwrap();
     let mut sequences = vec![0; SLOT_COUNT];
     sequences[0] = stored.header.base_records + 1;
-    let (libraries, boot_id) = (stored.header.libraries, &stored.header.boot_id);
+    let (catalog_digest, boot_id) = (stored.header.catalog_digest, &stored.header.boot_id);
     let stream =
-        resume(&stored, LoadedLog { sequences: &sequences, has_refused_slots: false, libraries, boot_id }).unwrap();
+        resume(&stored, LoadedLog { sequences: &sequences, has_refused_slots: false, catalog_digest, boot_id })
+            .unwrap();
     let queued = [encode_command(&["SELECT", "3"]), encode_command(&["SET", "queued", "1"])].concat();
     assert_eq!((stored.end.offset, stream.end(), stream.database), (70_063, 70_063 + queued.len() as u64, 3));
     assert!(stream.last_bytes.ends_with(&queued));

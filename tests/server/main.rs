@@ -55,6 +55,7 @@ mod replication;
 mod restart;
 mod scan;
 mod scripts;
+mod search;
 mod service;
 mod sets;
 mod sorted_sets;

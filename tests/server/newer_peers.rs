@@ -48,6 +48,9 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "repl-backlog-disk-size",
         "replica-acks",
         "replica-acks-timeout",
+        "search-default-dialect", // from RediSearch, like the next two
+        "search-max-search-results",
+        "search-timeout",
     ];
     let own = directives(&Server::start());
     let mut theirs = directives(&start_peer(Program::Valkey, &DataDirectory::new()));

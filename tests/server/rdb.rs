@@ -95,7 +95,10 @@ fn read_file(path: &Path) -> (DataSet, BTreeMap<String, String>) {
             }
             RdbEvent::SelectDb(selected) => db = selected,
             RdbEvent::ResizeDb { keys, .. } => expected_count += keys,
-            RdbEvent::SlotInfo { .. } | RdbEvent::SlotImport { .. } | RdbEvent::Library(_) | RdbEvent::EmptyKey(_) => {}
+            RdbEvent::SlotInfo { .. }
+            | RdbEvent::SlotImport { .. }
+            | RdbEvent::CatalogItem(_)
+            | RdbEvent::EmptyKey(_) => {}
             RdbEvent::Key(saved) => {
                 let RdbValue::String(value) = saved.value else { panic!("not a string") };
                 keys.insert((db, saved.key.to_vec()), (value.to_vec(), saved.expiry_ms));

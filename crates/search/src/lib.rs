@@ -22,10 +22,11 @@ mod search;
 mod segment;
 mod text;
 
-pub use definition::{Definition, Field, FieldKind, KeyType, Sorting, TagOptions, TextOptions};
+pub use definition::{Definition, Field, FieldKind, KeyType, NamedDefinition, Sorting, TagOptions, TextOptions};
 pub use error::{DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics};
+pub use number::parse_number;
 pub use query::{Dialect, Query, QueryOptions};
 pub use row::Row;
 pub use search::{Hit, Hits, Order, Scorer, SearchOptions, SortValue};

@@ -8,10 +8,10 @@ use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::generic::discard_data_set;
+use crate::engine::catalog::Catalog;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::cluster::slot_change::SlotChangeWait;
-use crate::engine::script::library::LibrarySet;
 use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -58,14 +58,14 @@ fn has_keys(cx: &mut Cx<'_>) -> bool {
     cx.engine().slots.has_refused() || SlotId::all().any(|slot| cx.keyspace.slot_len_in_all_databases(slot) > 0)
 }
 
-/// Removes the keys and the function libraries of this replica, and stops the replication. The command must have locked
+/// Removes the keys and the catalog of this replica, and stops the replication. The command must have locked
 /// all slots.
 fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
     // The replication stream does not get the removal, so the old position must not count any more.
     cx.engine().require_full_sync();
     discard_data_set(cx)?;
-    let removed = cx.engine().scripting.libraries.update(|set| {
-        *set = LibrarySet::default();
+    let removed = cx.engine().catalog.update(|set| {
+        *set = Catalog::default();
         Ok(())
     });
     // The keys are gone, so the replication must end, even after an error.

@@ -2,9 +2,10 @@
 
 use super::script_command::is_flush_mode;
 use crate::base::glob;
+use crate::commands::catalog::change_catalog;
 use crate::commands::server::command::write_help;
+use crate::engine::catalog::{Catalog, CatalogStore};
 use crate::engine::script::flags;
-use crate::engine::script::library::{Libraries, LibrarySet};
 use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::script_engine;
@@ -24,17 +25,10 @@ fn to_reply_error(error: String) -> ReplyError {
 fn change_libraries<R>(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
-    work: impl FnOnce(&Libraries) -> Result<R, String>,
+    work: impl FnOnce(&CatalogStore) -> Result<R, String>,
 ) -> Result<R, ReplyError> {
-    // The file of the libraries changes before the replication stream does.
-    let was_in_doubt = cx.keyspace.pending_effects.set_position_in_doubt(true);
-    let result = work(&cx.engine().scripting.libraries).map_err(|error| {
-        cx.keyspace.pending_effects.set_position_in_doubt(was_in_doubt);
-        to_reply_error(error)
-    })?;
-    cx.engine().feeds.replication_stream.store_libraries(|| cx.engine().scripting.libraries.current().digest());
+    let result = change_catalog(cx, work)?;
     script_engine(cx)?.after_removal(CodeKind::Library);
-    cx.worker.stats.dirty.add(1);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
     Ok(result)
 }
@@ -62,7 +56,7 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let replaces = !options.is_empty();
     let header = flags::parse_library_header(code).map_err(to_reply_error)?;
-    if !replaces && cx.engine().scripting.libraries.current().library(&header.name).is_some() {
+    if !replaces && cx.engine().catalog.current().library(&header.name).is_some() {
         return Err(to_reply_error(format!("ERR Library '{}' already exists", header.name)));
     }
     let library = load_library(cx, code)?;
@@ -93,7 +87,7 @@ pub fn flush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     change_libraries(cx, args, |libraries| {
         libraries.update(|set| {
-            *set = LibrarySet::default();
+            set.clear_libraries();
             Ok(())
         })
     })?;
@@ -115,7 +109,7 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             return Err(ReplyError::with_quoted_bytes("ERR Unknown argument ", word, ""));
         }
     }
-    let set = cx.engine().scripting.libraries.current();
+    let set = cx.engine().catalog.current();
     let listed: Vec<&Library> = set
         .libraries()
         .filter(|library| pattern.is_none_or(|pattern| glob::matches(pattern, library.code.name.as_bytes(), true)))
@@ -168,7 +162,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             cx.reply.integer(busy_script.duration_ms() as i64);
         }
     }
-    let set = cx.engine().scripting.libraries.current();
+    let set = cx.engine().catalog.current();
     cx.reply.bulk_text("engines");
     cx.reply.map(1);
     cx.reply.bulk_text(ENGINE_NAME);
@@ -182,7 +176,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// FUNCTION DUMP
 pub fn dump(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let set = cx.engine().scripting.libraries.current();
+    let set = cx.engine().catalog.current();
     let codes = set.libraries().map(|library| &library.code.code[..]);
     let payload = libraries::encode(codes, cx.config().rdbcompression);
     cx.reply.bulk(&payload);
@@ -217,7 +211,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         LibrariesError::NoLibrary => ReplyError::new("ERR given type is not a function"),
         LibrariesError::Format => ReplyError::new("ERR failed loading the given functions payload"),
     })?;
-    let mut restored = LibrarySet::default();
+    let mut restored = Catalog::default();
     for code in codes {
         let library = load_library(cx, &code)?;
         if restored.library(&library.code.name).is_some() {
@@ -225,8 +219,11 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         restored.insert(library).map_err(to_reply_error)?;
     }
-    let merge = |current: &mut LibrarySet| {
-        let mut set = if policy == RestorePolicy::Flush { LibrarySet::default() } else { current.clone() };
+    let merge = |current: &mut Catalog| {
+        let mut set = current.clone();
+        if policy == RestorePolicy::Flush {
+            set.clear_libraries();
+        }
         if policy == RestorePolicy::Append
             && let Some(taken) = restored.libraries().find(|library| set.library(&library.code.name).is_some())
         {

@@ -364,7 +364,10 @@ mod tests {
         assert_eq!(reply_to(Protocol::Resp2, "command info get"), resp2);
         assert_eq!(reply_to(Protocol::Resp2, "command info nosuch config| x|y"), "*3 $-1 $-1 $-1 ");
         assert!(reply_to(Protocol::Resp3, "command info object").contains("*5 *10 $15 object|encoding :3 "));
-        assert!(reply_to(Protocol::Resp3, "command").starts_with(&format!("*{} *10 $3 acl ", visible_count())));
+        assert!(
+            reply_to(Protocol::Resp3, "command")
+                .starts_with(&format!("*{} *10 $17 _ft._aliasaddifnx ", visible_count()))
+        );
         assert_eq!(reply_to(Protocol::Resp3, "command info"), reply_to(Protocol::Resp3, "command"));
     }
 
@@ -387,7 +390,10 @@ mod tests {
         assert!(reply_to(Protocol::Resp2, "command docs getset").starts_with("*2 $6 getset *16 "));
         assert_eq!(reply_to(Protocol::Resp3, "command docs nosuch"), "%0 ");
         assert!(reply_to(Protocol::Resp3, "command docs config").contains("$11 subcommands %5 $10 config|get %"));
-        assert!(reply_to(Protocol::Resp3, "command docs").starts_with(&format!("%{} $3 acl ", visible_count())));
+        assert!(
+            reply_to(Protocol::Resp3, "command docs")
+                .starts_with(&format!("%{} $17 _ft._aliasaddifnx ", visible_count()))
+        );
     }
 
     #[test]

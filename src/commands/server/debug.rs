@@ -115,7 +115,7 @@ pub fn debug(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             let given = |word: &[u8]| options.iter().any(|option| option.eq_ignore_ascii_case(word));
             // With NOFLUSH, the server keeps its function libraries, so the libraries in the RDB file are duplicates.
             // Only MERGE allows duplicates.
-            if given(b"noflush") && !given(b"merge") && cx.engine().scripting.libraries.current().function_count() > 0 {
+            if given(b"noflush") && !given(b"merge") && cx.engine().catalog.current().function_count() > 0 {
                 return Err(ReplyError::new("ERR Error trying to load the RDB dump, check server logs."));
             }
             let request = cx.engine().persistence.request_for_client(JobKind::Reload, &cx.session.handle);

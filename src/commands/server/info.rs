@@ -282,7 +282,7 @@ impl BlockedCounts {
 fn write_scripts(text: &mut InfoText, engine: &crate::engine::Engine) {
     let (states_bytes, all_bytes) = engine.scripting.interpreter.get().map_or((0, 0), |scripts| scripts.memory_bytes());
     let (scripts, scripts_bytes) = engine.scripting.cache.size();
-    let libraries = engine.scripting.libraries.current();
+    let libraries = engine.catalog.current();
     let functions_bytes: usize = libraries.libraries().map(|library| library.code.code.len()).sum();
     text.field("used_memory_lua", states_bytes);
     text.field("used_memory_vm_eval", states_bytes);
@@ -813,6 +813,8 @@ mod tests {
         let mut names = std::collections::BTreeSet::new();
         for line in body.split("\r\n").filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (name, _) = line.split_once(':').unwrap_or_else(|| panic!("{line}"));
+            // As in Redis, each module has a line with this name.
+            let name = if name == "module" { line } else { name };
             assert!(names.insert(name), "{name} twice");
         }
         for expected in [

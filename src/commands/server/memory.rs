@@ -172,7 +172,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
     let (keys, scripting) = (stats.key_count(), &cx.engine().scripting);
     let links_bytes: usize = cx.engine().cluster.unsent_bytes.lock().values().sum();
-    let functions_bytes: usize = scripting.libraries.current().libraries().map(|library| library.code.code.len()).sum();
+    let functions_bytes: usize = cx.engine().catalog.current().libraries().map(|library| library.code.code.len()).sum();
     let reply = &mut cx.reply;
     reply.map(35 + stats.dbs.len());
     let mut number = |name: &str, value: u64| {

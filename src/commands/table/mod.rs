@@ -15,6 +15,7 @@ mod json;
 mod list;
 mod pubsub;
 mod scripting;
+mod search;
 mod server;
 mod set;
 mod sorted_set;
@@ -39,6 +40,7 @@ pub static GROUPS: &[&[CommandSpec]] = &[
     list::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
+    search::ROWS,
     server::ROWS,
     set::ROWS,
     sorted_set::ROWS,

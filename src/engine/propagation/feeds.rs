@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 
 use super::effect::EffectSink;
 use crate::base::key_slot::SlotId;
+use crate::engine::catalog::Catalog;
 use crate::engine::replication::replication_stream::{ReplicationCursor, ReplicationStream};
-use crate::engine::script::library::LibrarySet;
 use crate::engine::state::Engine;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::SlotChange;
@@ -102,7 +102,7 @@ pub struct FullSyncStart<'e> {
     pub observer: ObserverRegistration<'e>,
     /// Keeps the part of the replication stream that follows the full sync.
     pub cursor: ReplicationCursor,
-    pub libraries: Arc<LibrarySet>,
+    pub catalog: Arc<Catalog>,
     /// The database that the stream has selected at the cursor, if the stream comes from a primary.
     pub selected_db: DbIndex,
 }
@@ -132,7 +132,7 @@ impl Engine {
         self.change_feeds(|feeds| FullSyncStart {
             observer: feeds.add_observer(observer),
             cursor: feeds.start_replication_stream(),
-            libraries: self.scripting.libraries.current(),
+            catalog: self.catalog.current(),
             selected_db: self.replication.role.selected_db.load(Ordering::Relaxed),
         })
     }

@@ -9,7 +9,7 @@
 //! next full sync then has an RDB version that only a Redis with this feature loads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use parking_lot::Mutex;
 
@@ -43,11 +43,11 @@ struct Refusal {
 #[derive(Default)]
 pub struct OlderReplicas {
     /// The [`Features`] that commands have used since the start, also during the replay of the log.
-    written: AtomicU8,
+    written: AtomicU16,
     /// The writes of earlier processes in the stored stream. After a compaction, the log no longer shows them.
     before_start: Mutex<NewerWrites>,
     /// The [`Features`] that any link avoids. It changes only under the lock of `links`.
-    avoided: AtomicU8,
+    avoided: AtomicU16,
     links: Mutex<Vec<Link>>,
     last_refusal: Mutex<Option<Refusal>>,
 }

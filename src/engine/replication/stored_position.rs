@@ -124,7 +124,7 @@ impl Engine {
         let Some(blocks) = ring_blocks(&*log, &config) else { return };
         self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
-        let libraries = self.scripting.libraries.current().digest();
+        let catalog_digest = self.catalog.current().digest();
         // Keep the ids locked, so that no change of them is missing in the file.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
@@ -132,7 +132,7 @@ impl Engine {
             base_records,
             boot_id: process::boot_id(),
             ids: ids.encode(),
-            libraries,
+            catalog_digest,
             newer_writes: self.replication.replicas.older.newer_writes(),
             ..StreamHeader::default()
         };
@@ -165,8 +165,8 @@ impl Engine {
     fn find_position(&self, storage: &dyn Storage) -> Result<Option<(ResumedStream, StreamHeader)>, Doubt> {
         let Some(stored) = StoredStream::read(storage)? else { return Ok(None) };
         let (sequences, boot_id) = (self.keyspace.sequences(), process::boot_id());
-        let (has_refused_slots, libraries) = (self.slots.has_refused(), self.scripting.libraries.current().digest());
-        let log = LoadedLog { sequences: &sequences, has_refused_slots, libraries, boot_id: &boot_id };
+        let (has_refused_slots, catalog_digest) = (self.slots.has_refused(), self.catalog.current().digest());
+        let log = LoadedLog { sequences: &sequences, has_refused_slots, catalog_digest, boot_id: &boot_id };
         Ok(Some((resume::resume(&stored, log)?, stored.header)))
     }
 

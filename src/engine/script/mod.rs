@@ -12,13 +12,12 @@ pub mod cache;
 pub mod flags;
 pub mod interface;
 pub mod library;
-pub mod library_file;
 pub mod registry;
 mod serial_lock;
 
 pub use busy_scripts::{BusyScript, BusyScripts};
 pub use cache::ScriptCache;
 pub use interface::{CallResult, CodeKind, Interrupt, Isolation, Runnable, ScriptEngine, ScriptHost, ScriptResult};
-pub use library::{Function, Libraries, Library};
+pub use library::{Function, Library};
 pub use registry::{Retention, Script, Scripts};
 pub use serial_lock::{SerialGuard, SerialLock};

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::execution::CommandLookup;
 use crate::execution::keys;
-use crate::execution::spec::{ADMIN, PUBSUB, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{ADMIN, CommandGroup, PUBSUB, RUNS_SCRIPT, WRITE};
 use crate::replication::stream_parser::Reach;
 
 pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
@@ -20,7 +20,11 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         "multi" => return Reach::Multi,
         "exec" => return Reach::Exec,
         "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
-        _ if name.starts_with("function|") => return Reach::Libraries,
+        _ if name.starts_with("function|") => return Reach::Catalog,
+        _ if command.spec.group == CommandGroup::Search && command.has(WRITE) => {
+            // Only with the option DD of a client, FT.DROPINDEX also removes keys. Then the stream has a DEL for each.
+            return Reach::Catalog;
+        }
         _ if command.has(PUBSUB) => return Reach::Nothing,
         _ if command.has(ADMIN) && !command.has(WRITE) => return Reach::Server,
         _ => {}
@@ -59,7 +63,7 @@ mod tests {
             ("SORT a BY weight* STORE b", Reach::Unknown),
             ("EVAL code 1 a", Reach::Unknown),
             ("OTHER a", Reach::Unknown),
-            ("FUNCTION DELETE library", Reach::Libraries),
+            ("FUNCTION DELETE library", Reach::Catalog),
             ("SWAPDB 0 1", Reach::Everything),
             ("CLUSTER SETSLOT 1 STABLE", Reach::Server),
         ] {

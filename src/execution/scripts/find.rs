@@ -37,7 +37,7 @@ pub fn find(worker: &Worker, command: &Command, args: &[&[u8]]) -> Option<Runnab
     match script_ref(command) {
         ScriptRef::Body => cache.find_by_body(scripts, hasher, args[1]).map(Runnable::Script),
         ScriptRef::Sha => cache.find_by_sha(scripts, hasher, args[1]).map(Runnable::Script),
-        ScriptRef::Function => worker.engine.scripting.libraries.function(args[1]).map(Runnable::Function),
+        ScriptRef::Function => worker.engine.catalog.function(args[1]).map(Runnable::Function),
     }
 }
 

@@ -34,8 +34,8 @@ pub struct StreamHeader {
     pub ids: Vec<u8>,
     /// A random number for the checksums of the blocks. It changes when the files get another stream.
     pub salt: u64,
-    /// Digest of the function libraries of the data set. 0 if it is unknown.
-    pub libraries: u64,
+    /// Digest of the catalog of the data set. 0 if it is unknown.
+    pub catalog_digest: u64,
     pub newer_writes: NewerWrites,
 }
 
@@ -43,14 +43,14 @@ pub struct StreamHeader {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewerWrites {
     /// The features that these writes use, as bits of `types/features.rs`.
-    pub features: u8,
+    pub features: u16,
     /// No such write begins at this offset or later.
     pub end_offset: u64,
 }
 
 impl NewerWrites {
     /// Adds features. If there are any, the end offset becomes unlimited, because more such writes can follow.
-    pub fn with(self, features: u8) -> NewerWrites {
+    pub fn with(self, features: u16) -> NewerWrites {
         if features == 0 { self } else { NewerWrites { features: self.features | features, end_offset: u64::MAX } }
     }
 }
@@ -69,9 +69,12 @@ impl StreamHeader {
             bytes.put_slice(text);
         }
         bytes.put_u64_le(self.salt);
-        bytes.put_u64_le(self.libraries);
-        bytes.put_u8(self.newer_writes.features);
+        bytes.put_u64_le(self.catalog_digest);
+        // The high byte comes last. Earlier releases leave it 0.
+        let [low, high] = self.newer_writes.features.to_le_bytes();
+        bytes.put_u8(low);
         bytes.put_u64_le(self.newer_writes.end_offset);
+        bytes.put_u8(high);
         assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
         bytes.resize(CHECKSUM_AT, 0);
         bytes.put_u32_le(crc32fast::hash(&bytes));
@@ -98,8 +101,9 @@ impl StreamHeader {
             rest.split_off(..length).map(<[u8]>::to_vec)
         };
         let (boot_id, ids) = (text()?, text()?);
-        let (salt, libraries) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
-        let newer_writes = NewerWrites { features: rest.try_get_u8().ok()?, end_offset: rest.try_get_u64_le().ok()? };
+        let (salt, catalog_digest) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let (low, end_offset, high) = (rest.try_get_u8().ok()?, rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
+        let newer_writes = NewerWrites { features: u16::from_le_bytes([low, high]), end_offset };
         Some((
             StreamHeader {
                 blocks,
@@ -109,7 +113,7 @@ impl StreamHeader {
                 boot_id,
                 ids,
                 salt,
-                libraries,
+                catalog_digest,
                 newer_writes,
             },
             layout,

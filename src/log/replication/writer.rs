@@ -90,12 +90,12 @@ impl StreamWriter {
         self.write_header()
     }
 
-    pub fn set_libraries(&mut self, digest: u64) -> io::Result<()> {
-        self.header.libraries = digest;
+    pub fn set_catalog_digest(&mut self, digest: u64) -> io::Result<()> {
+        self.header.catalog_digest = digest;
         self.write_header()
     }
 
-    pub fn add_features(&mut self, features: u8) -> io::Result<()> {
+    pub fn add_features(&mut self, features: u16) -> io::Result<()> {
         self.header.newer_writes = self.header.newer_writes.with(features);
         self.write_header()
     }

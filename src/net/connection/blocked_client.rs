@@ -13,6 +13,8 @@ use crate::engine::clients::flag;
 use crate::engine::clients::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::pool::PoolCall;
+use crate::execution::registry;
+use crate::execution::spec::SCANS_SLOTS;
 use crate::execution::{redirect, statistics};
 use crate::net::worker::WorkerShared;
 use crate::replication::acks::Dependency;
@@ -170,6 +172,10 @@ impl Connection {
         if call.no_reply {
             reply.clear();
         }
+        // A query reads its keys in the pool, so its reply can depend on any write up to now.
+        if registry::all()[usize::from(call.command)].has(SCANS_SLOTS) {
+            self.depend_on_all_writes(worker);
+        }
         statistics::record_pool_call(worker, &self.session, call, outcome.nanos, reply.len());
         let is_closing = self.close_if_over_limit(&mut reply, worker);
         self.end_wait(worker, reply.len(), false);
@@ -188,6 +194,12 @@ impl Connection {
         };
         let worker = &shared.executor.worker;
         // The changes of the command are already in the log and in the replication stream.
+        self.depend_on_all_writes(worker);
+        self.unblock(worker, if no_reply { &[] } else { reply }, true);
+    }
+
+    /// With `replica-acks`, lets the reply to the blocked command wait for all writes up to now.
+    fn depend_on_all_writes(&mut self, worker: &Worker) {
         let stream = &worker.engine.feeds.replication_stream;
         let dependency = &mut self.session.unacknowledged.of_blocked;
         if dependency.is_some() || worker.config().replica_acks > 0 && !worker.engine.is_replica() {
@@ -197,7 +209,6 @@ impl Connection {
                 _ => now,
             });
         }
-        self.unblock(worker, if no_reply { &[] } else { reply }, true);
     }
 
     /// Tries again to serve the clients that wait for the same keys as this client.

@@ -6,7 +6,7 @@
 //! The records do not pass through the journal. Until the manifest is replaced, nothing on the disk refers to them. So
 //! recovery has nothing to undo. Checkpoints are paused, because they would read changed slots from memory.
 //!
-//! The commands must not change the function libraries, because these have a file of their own.
+//! The commands must not change the catalog, because it has a file of its own.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -57,8 +57,8 @@ pub(super) struct AtomicChange<'a> {
     growing_logs: BTreeMap<SlotId, (Box<GrowingLog>, u64)>,
     batch: PausedBatch,
     checkpointer: Option<Checkpointer>,
-    /// The digest of the function libraries when the change began.
-    libraries: u64,
+    /// The digest of the catalog when the change began.
+    catalog_digest: u64,
 }
 
 /// Returns true if each slot in memory has exactly the changes of its slot log.
@@ -90,7 +90,7 @@ impl<'a> AtomicChange<'a> {
             growing_logs: BTreeMap::new(),
             batch: PausedBatch::default(),
             checkpointer,
-            libraries: engine.scripting.libraries.current().digest(),
+            catalog_digest: engine.catalog.current().digest(),
         })
     }
 
@@ -104,8 +104,8 @@ impl<'a> AtomicChange<'a> {
 
     /// Writes all records to the disk, so that `publish` is fast. After an error, the change must be undone.
     pub fn write_all(&mut self) -> io::Result<()> {
-        let libraries = self.engine.scripting.libraries.current().digest();
-        assert_eq!(libraries, self.libraries, "no command changes the function libraries");
+        let catalog_digest = self.engine.catalog.current().digest();
+        assert_eq!(catalog_digest, self.catalog_digest, "no command changes the catalog");
         let batch = self.write_records()?;
         batch.write_back_job()()?;
         self.batch = batch.pause();

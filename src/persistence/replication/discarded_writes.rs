@@ -123,8 +123,11 @@ impl DiscardedWrites<'_> {
                 }
             }
             Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
+            Reach::Catalog if !command.arguments[0].eq_ignore_ascii_case(b"FUNCTION") => {
+                self.add(command.database, command.arguments);
+            }
             Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
-            Reach::Everything | Reach::Libraries => {
+            Reach::Everything | Reach::Catalog => {
                 self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
                 self.add(command.database, command.arguments);
             }

@@ -11,15 +11,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_search::NamedDefinition;
+
 use super::slot_copy_writer;
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::engine::catalog::Catalog;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::full_sync::{FullSync, FullSyncs, unlinked_file};
 use crate::engine::replication::replication_stream::ReplicationCursor;
-use crate::engine::script::library::LibrarySet;
 use crate::log::checkpoint::Pacer;
 use crate::persistence::live_reader::LiveReader;
 use crate::persistence::slot_history::LogHistory;
@@ -84,7 +86,7 @@ fn write_rdb(
     engine: &Engine,
     full_sync: &FullSync,
     config: &Config,
-    (cursor, libraries, selected_db): (ReplicationCursor, &LibrarySet, DbIndex),
+    (cursor, catalog, selected_db): (ReplicationCursor, &Catalog, DbIndex),
     write_keys: impl FnOnce(&mut SnapshotWriter<RdbOutput<'_>>) -> io::Result<()>,
 ) -> io::Result<SnapshotStats> {
     let full_syncs = &engine.replication.replicas.full_syncs;
@@ -93,7 +95,9 @@ fn write_rdb(
     full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
     let output = RdbOutput { file, full_syncs, full_sync, written_bytes: 0, reported_bytes: 0 };
-    let codes = libraries.codes().filter(|_| content.functions);
+    let codes = catalog
+        .items()
+        .filter(|entry| if NamedDefinition::is_encoded(entry) { content.keys } else { content.functions });
     let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.dialect) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;
@@ -114,7 +118,7 @@ fn write_live_rdb(
 ) -> io::Result<SnapshotStats> {
     // A replica needs the keys of an unfinished import, because the stream continues it. A backup must not have them.
     let unsaved_slots = || if full_sync.has_stream { SlotSet::default() } else { engine.unsaved_slots() };
-    let (reader, FullSyncStart { observer, cursor, libraries, selected_db }) = loop {
+    let (reader, FullSyncStart { observer, cursor, catalog, selected_db }) = loop {
         let left_out = unsaved_slots();
         let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect, &left_out);
         let start = engine.begin_full_sync(reader.clone());
@@ -122,8 +126,8 @@ fn write_live_rdb(
             break (reader, start);
         }
     };
-    check_libraries(engine, full_sync, &libraries)?;
-    write_rdb(engine, full_sync, config, (cursor, &libraries, selected_db), |keys| {
+    check_catalog(engine, full_sync, &catalog)?;
+    write_rdb(engine, full_sync, config, (cursor, &catalog, selected_db), |keys| {
         let _observer = observer;
         live_snapshot::write_keys(engine, &reader, keys, pacer, &|| {
             check_keys(engine, full_sync, &reader)?;
@@ -143,9 +147,13 @@ pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveRea
     Ok(())
 }
 
-/// Fails if the replicas cannot load a library.
-fn check_libraries(engine: &Engine, full_sync: &FullSync, libraries: &LibrarySet) -> io::Result<()> {
-    libraries.libraries().try_for_each(|library| match library.code.feature {
+/// Fails if the replicas cannot load a library or an index.
+pub(super) fn check_catalog(engine: &Engine, full_sync: &FullSync, catalog: &Catalog) -> io::Result<()> {
+    if let Some(index) = catalog.indexes().next().filter(|_| full_sync.content.missing.contains(Feature::Search)) {
+        let name = index.name[..index.name.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii();
+        return Err(refuse(engine, &format!("the index \"{name}\""), Feature::Search));
+    }
+    catalog.libraries().try_for_each(|library| match library.code.feature {
         Some(feature) if full_sync.content.missing.contains(feature) => {
             Err(refuse(engine, &format!("the library {}", library.code.name), feature))
         }
@@ -157,7 +165,7 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
     io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
-/// Writes the keys that the log had at the Unix time `moment_ms`, and the current function libraries.
+/// Writes the keys that the log had at the Unix time `moment_ms`, and the current catalog.
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
@@ -166,9 +174,9 @@ fn write_earlier_rdb(
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
-    let (config, libraries) = (engine.config.load(), engine.scripting.libraries.current());
+    let (config, catalog) = (engine.config.load(), engine.catalog.current());
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
-    write_rdb(engine, full_sync, &config, (cursor, &libraries, 0), |keys| {
+    write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
         log_snapshot::add_earlier_keys(keys, log, moment_ms, &config, &mut pacer).map_err(io::Error::other)
     })

@@ -1,4 +1,4 @@
-//! The data set of a full sync, while it is loaded: a keyspace of its own, its libraries, and a new log.
+//! The data set of a full sync, while it is loaded: a keyspace of its own, its catalog, and a new log.
 //!
 //! Clients cannot see this data set, so the loading threads need no global lock. Dropping the data set frees its memory
 //! and removes its files.
@@ -15,7 +15,7 @@ use crate::engine::Engine;
 use crate::engine::clients::mailbox::PendingWakes;
 use crate::execution::registry;
 use crate::log::checkpoint::{JournalSource, NoPacer};
-use crate::persistence::functions;
+use crate::persistence::catalog;
 use crate::persistence::import::{self, SyncHeader};
 use crate::persistence::initial_log_writer::BaseWriter;
 use crate::persistence::live_reader::LiveReader;
@@ -27,7 +27,7 @@ use crate::store::{DbIndex, SlotData};
 
 pub(in crate::persistence) struct NewDataSet<'e> {
     server: &'e Arc<Engine>,
-    /// A separate engine without workers. It owns the new keyspace and the new libraries.
+    /// A separate engine without workers. It owns the new keyspace and the new catalog.
     content: Arc<Engine>,
     log: Option<Arc<LogStore>>,
     /// The directory of `log`. `None` after this log has become the current log.
@@ -48,7 +48,7 @@ impl<'e> NewDataSet<'e> {
 
     /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.
     pub fn add_log(&mut self, directory: NewLog, options: &LogOptions) -> Result<(), String> {
-        functions::set_storage(&self.content, Some(&directory.locked.storage))?;
+        catalog::set_storage(&self.content, Some(&directory.locked.storage))?;
         self.log = Some(Arc::new(LogStore::open_with(&directory.locked, self.server, options, JournalStart::Later)?));
         self.directory = Some(directory);
         Ok(())
@@ -73,9 +73,9 @@ impl<'e> NewDataSet<'e> {
         };
         // Read the end mark, if there is one.
         std::io::copy(source, &mut std::io::sink())?;
-        if !header.library_codes.is_empty() {
-            let libraries = functions::compile_all(self.server, &header.library_codes).map_err(SyncError::Invalid)?;
-            let stored = self.content.scripting.libraries.update(|set| Ok(std::mem::replace(set, libraries)));
+        if !header.catalog_items.is_empty() {
+            let catalog = catalog::compile_all(self.server, &header.catalog_items).map_err(SyncError::Invalid)?;
+            let stored = self.content.catalog.update(|set| Ok(std::mem::replace(set, catalog)));
             stored.map_err(SyncError::from_storage)?;
         }
         bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
@@ -102,7 +102,7 @@ impl<'e> NewDataSet<'e> {
         self.directory.take().map_or(Ok(()), NewLog::activate).map_err(SyncError::from_storage)
     }
 
-    /// Gives the keys, the libraries and the log to the server. Clients see this as one atomic change. The caller must
+    /// Gives the keys, the catalog and the log to the server. Clients see this as one atomic change. The caller must
     /// call `activate_log` first. Returns the new log, and an engine that owns the old keys.
     pub fn swap_in(mut self) -> (Option<Arc<LogStore>>, Arc<Engine>) {
         assert!(self.directory.is_none(), "the disk has the new data set first");
@@ -112,7 +112,8 @@ impl<'e> NewDataSet<'e> {
                 self.swap_slot(id, sequence);
             }
             server.slots.accept_all(&server.keyspace);
-            server.scripting.libraries.take_from(&self.content.scripting.libraries);
+            server.catalog.take_from(&self.content.catalog);
+            server.open_indexes();
             feeds.set_log(log.as_ref().map(|log| log.journal.clone() as _));
             if server.keyspace.is_tracking_active() {
                 let mut wakes = PendingWakes::for_background();

@@ -91,7 +91,7 @@ fn visit_copy(
         if reader.by_ref().take(bytes).read_to_end(&mut piece)? as u64 != bytes {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        // The functions have not diverged, so the libraries of the copy are not needed.
+        // The catalog has not diverged, so that of the copy is not needed.
         let Some(Frame::Records(records)) = decoder.decode(piece)? else { continue };
         for record in records.runs().flat_map(|(_, run)| read_run(run)) {
             let record = record?;
@@ -133,6 +133,10 @@ pub fn check_missed(engine: &Engine, plan: &RewindPlan, missed: &mut (impl Read 
     let (mut diverged, mut is_in_transaction) = (plan.diverged.clone(), false);
     visit_missed(engine, plan, missed, |command, reach| {
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
+        // A flush also drops the indexes.
+        if reach == Reach::Everything && engine.catalog.current().indexes().len() > 0 {
+            return Err(RewindError::ChangedCatalog);
+        }
         match diverged.add_missed(&reach)? {
             Replay::Run => check_database(engine, command.database),
             Replay::Skip => Ok(()),

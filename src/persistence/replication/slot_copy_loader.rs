@@ -47,7 +47,7 @@ pub fn read_frames(
     Ok(())
 }
 
-/// Reads a copy of all slots, and passes its records to `visit`. Returns the selected database and the libraries.
+/// Reads a copy of all slots, and passes its records to `visit`. Returns the selected database and the catalog.
 fn read_whole_copy(
     source: &mut dyn Read,
     mut visit: impl FnMut(Records) -> Result<(), SyncError>,
@@ -57,7 +57,7 @@ fn read_whole_copy(
         match frame {
             Frame::Start(start) if start.slots.len() == SLOT_COUNT => header.selected_db = start.selected_db,
             Frame::Start(_) => return Err(SyncError::Invalid("the slot copy of a full sync lacks slots".into())),
-            Frame::Library(code) => header.library_codes.push(code),
+            Frame::CatalogItem(code) => header.catalog_items.push(code),
             Frame::Records(records) => visit(records)?,
             Frame::End => {}
         }

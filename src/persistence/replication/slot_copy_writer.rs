@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::full_sync::check_keys;
+use super::full_sync::{check_catalog, check_keys};
 use crate::base::memory;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -32,7 +32,8 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
     let slots = full_sync.slots.iter().copied();
     let readers =
         Arc::new(ReaderGroup::new(&engine.keyspace, slots, reader_count, || Box::new(RecordEncoder::unnumbered())));
-    let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(readers.clone());
+    let FullSyncStart { observer, cursor, catalog, selected_db } = engine.begin_full_sync(readers.clone());
+    check_catalog(engine, full_sync, &catalog)?;
     let offset = cursor.offset().ok_or_else(|| io::Error::other("the replication stream has restarted"))?;
     full_sync.begin(None, cursor);
     let start = CopyStart { offset, selected_db, slots: full_sync.slots.clone() };
@@ -43,7 +44,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
         keys: AtomicU64::new(0),
         key_delay: Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0)) * reader_count as u32,
     };
-    libraries.codes().try_for_each(|code| output.send(|| slot_copy::encode_library(code)))?;
+    catalog.items().try_for_each(|code| output.send(|| slot_copy::encode_catalog_item(code)))?;
     let outcome = std::thread::scope(|scope| {
         let spawn = |reader| {
             let output = &output;

@@ -9,7 +9,7 @@ use crate::engine::persistence_state::JobKind;
 use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::log_store::LogStore;
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
-use crate::persistence::{functions, initial_log_writer, slot_loader};
+use crate::persistence::{catalog, initial_log_writer, slot_loader};
 
 impl PersistenceService {
     /// Runs DEBUG RELOAD and DEBUG LOADAOF: loads the data set again from the log. Without a log, encodes all values as
@@ -28,7 +28,7 @@ impl PersistenceService {
             None => slot_loader::reencode_values(&self.engine),
         };
         drop(exclusive);
-        let outcome = outcome.and_then(|()| functions::reload_all(&self.engine));
+        let outcome = outcome.and_then(|()| catalog::reload_libraries(&self.engine));
         if let Err(error) = &outcome {
             tracing::error!("The data set cannot be loaded again: {error}");
         }
@@ -44,7 +44,7 @@ impl PersistenceService {
             (true, false) => {
                 self.engine.change_feeds(|feeds| feeds.set_log(None));
                 // `None` cannot fail, because it writes nothing.
-                let _ = functions::set_storage(&self.engine, None);
+                let _ = catalog::set_storage(&self.engine, None);
                 if let Some(log) = self.log.lock().take() {
                     // The files stay on the disk, with all changes up to now.
                     let _ = log.close();
@@ -57,7 +57,7 @@ impl PersistenceService {
                 Ok(()) => tracing::info!("The log is on and contains the whole data set."),
                 Err(error) => {
                     self.engine.change_feeds(|feeds| feeds.set_log(None));
-                    let _ = functions::set_storage(&self.engine, None);
+                    let _ = catalog::set_storage(&self.engine, None);
                     outcome = Err(error);
                 }
             },
@@ -78,7 +78,7 @@ impl PersistenceService {
         }
         let directory = LogDirectory::in_data_directory(&self.directory);
         let new = directory.create_new(directory.lock()?)?;
-        functions::set_storage(engine, Some(&new.locked.storage))?;
+        catalog::set_storage(engine, Some(&new.locked.storage))?;
         let log = Arc::new(LogStore::open(&new.locked, engine, &log_options(engine, &engine.config.load()))?);
         let mut pacer = CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT));
         initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;

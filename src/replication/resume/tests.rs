@@ -227,8 +227,10 @@ impl Server {
     /// Returns the resumed stream, and all its bytes.
     fn resume_on(&self, disk: &SimulatedDisk, boot_id: &[u8]) -> Result<(ResumedStream, Vec<u8>), Doubt> {
         let stored = StoredStream::read(disk)?.ok_or(StreamFileError::Damaged("the header"))?;
-        let stream =
-            resume(&stored, LoadedLog { sequences: &self.sequences, has_refused_slots: false, libraries: 1, boot_id })?;
+        let stream = resume(
+            &stored,
+            LoadedLog { sequences: &self.sequences, has_refused_slots: false, catalog_digest: 1, boot_id },
+        )?;
         let mut bytes = Vec::new();
         for start in (block_start(self.first_offset)..stream.start).step_by(BLOCK_BYTES as usize) {
             bytes.extend(self.writer.ring().read(start).unwrap());

@@ -42,7 +42,7 @@ fn random_copy(random: &mut Rng) -> (Content, Vec<Vec<u8>>) {
     for number in 0..random.below(6) {
         if random.below(4) == 0 {
             content.libraries.push(vec![number as u8; random.below(50) as usize]);
-            frames.extend(content.libraries.last().map(|code| encode_library(code)));
+            frames.extend(content.libraries.last().map(|code| encode_catalog_item(code)));
             continue;
         }
         let mut builder = FrameBuilder::with_capacity(0);
@@ -65,7 +65,7 @@ fn decode(mut bytes: &[u8]) -> Result<Option<Content>, CopyError> {
         let Some(piece) = bytes.split_off(..needed_bytes as usize) else { return Ok(None) };
         match decoder.decode(piece.to_vec())? {
             Some(Frame::Start(start)) => content.start = Some(start),
-            Some(Frame::Library(code)) => content.libraries.push(code),
+            Some(Frame::CatalogItem(code)) => content.libraries.push(code),
             Some(Frame::Records(records)) => {
                 for (slot, run) in records.runs() {
                     for record in read_run(run) {

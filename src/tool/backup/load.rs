@@ -17,6 +17,7 @@ use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
 use crate::tool::cluster::write_error::WriteError;
 use crate::tool::progress::progress_bar;
+use crate::types::features::Feature;
 
 /// FLUSHALL of a large data set takes long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -87,6 +88,7 @@ fn connect(
         }
         check_primary(&mut client, &address, source, old_data)?;
         check_newer_keys(&mut client, &address, &slots, source)?;
+        check_indexes(&mut client, &address, source, old_data)?;
         let (abilities, evicted_before) = (Abilities::read(&mut client), read_evicted(&mut client)?);
         Ok(Primary { address, client, slots, abilities, evicted_before, pipeline: Pipeline::default() })
     };
@@ -135,6 +137,24 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
         }
     }
     Ok(())
+}
+
+/// Fails unless the server can create the indexes of the backup.
+fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), String> {
+    let Some(name) = source.indexes.keys().next() else { return Ok(()) };
+    let existing = client.run(&["FT._LIST"]);
+    let is_kept_out =
+        Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
+    if existing.is_err() || is_kept_out || view::read_if_cluster(client)?.is_some() {
+        Err(format!(
+            "{address} or one of its replicas cannot hold the index \"{}\". See docs/search.md.",
+            name.escape_ascii()
+        ))
+    } else if old_data == OldData::Refuse && !Client::items(&existing?).is_empty() {
+        Err(format!("{address} has indexes. To remove all data first, add --replace."))
+    } else {
+        Ok(())
+    }
 }
 
 /// Fails if a primary would refuse a command that the restore needs.
@@ -201,6 +221,7 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
     if primaries.iter().any(|primary| primary.pipeline.has_broken_keys()) {
         source.for_each_key(|db, saved| primaries[owners.of_key(saved.key)].resend_if_broken(db, saved))?;
     }
+    primaries.iter_mut().try_for_each(|primary| primary.create_indexes(source))?;
     Ok(expired_count)
 }
 
@@ -235,6 +256,21 @@ impl Primary {
             }
             result => result,
         }
+    }
+
+    fn create_indexes(&mut self, source: &Source) -> Result<(), String> {
+        for index in source.indexes.values() {
+            let arguments = index.definition.arguments.iter().map(Vec::as_slice);
+            run_with_retries(&mut self.client, &[b"SELECT", b"0"])?;
+            run_with_retries(
+                &mut self.client,
+                &[b"FT.CREATE", &index.name[..]].into_iter().chain(arguments).collect::<Vec<_>>(),
+            )?;
+            for alias in &index.aliases {
+                run_with_retries(&mut self.client, &[b"FT.ALIASUPDATE", alias, &index.name])?;
+            }
+        }
+        Ok(())
     }
 
     fn remove_keys(&mut self) -> Result<(), String> {

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use cairn_search::NamedDefinition;
 use serde_json::Value;
 
 use super::manifest::{self, HashedFile, Manifest, Part};
@@ -44,6 +45,8 @@ pub(super) struct Source {
     pub newer_keys: BTreeMap<Feature, BTreeMap<SlotId, Vec<u8>>>,
     /// The code of each function library, by its name.
     pub libraries: BTreeMap<String, Vec<u8>>,
+    /// The indexes by their names. The first file wins.
+    pub indexes: BTreeMap<Vec<u8>, NamedDefinition>,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
 }
@@ -78,7 +81,11 @@ impl Source {
                 empty_count += 1;
                 Ok(())
             }
-            RdbEvent::Library(code) => self.add_library(code),
+            RdbEvent::CatalogItem(entry) if let Some(index) = NamedDefinition::decode(entry) => {
+                self.indexes.entry(index.name.clone()).or_insert(index);
+                Ok(())
+            }
+            RdbEvent::CatalogItem(code) => self.add_library(code),
             _ => Ok(()),
         })?;
         self.unfinished_key_count += left_out_count;

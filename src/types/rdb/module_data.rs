@@ -24,6 +24,8 @@ pub(crate) mod tag {
     pub const STRING: u64 = 5;
 }
 
+const UNKNOWN_TAG: &str = "an unknown tag in the data of a module";
+
 const NAME_CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// Skips the items of MODULE_AUX. Returns false if they hold no data: the search module of Redis Stack writes counts
@@ -31,6 +33,39 @@ const NAME_CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopq
 pub(crate) fn skip_aux<R: Read>(source: &mut ChecksumReader<R>) -> Result<bool, RdbError> {
     // The first item says if the data comes before or after the keys.
     Ok(skip_item(source)?.is_some() && skip_rest(source)?)
+}
+
+/// An item. A signed integer has the same bytes as an unsigned one.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum ModuleItem {
+    Integer(u64),
+    Double(f64),
+    String(Vec<u8>),
+}
+
+/// Reads items up to their end. Returns `None` and skips the rest if they need more than `bytes_max` bytes of memory.
+pub(crate) fn read_items<R: Read>(
+    source: &mut ChecksumReader<R>,
+    bytes_max: usize,
+) -> Result<Option<Vec<ModuleItem>>, RdbError> {
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    while bytes <= bytes_max {
+        bytes += size_of::<ModuleItem>();
+        items.push(match source.read_length()? {
+            tag::END => return Ok(Some(items)),
+            tag::SIGNED | tag::UNSIGNED => ModuleItem::Integer(source.read_length()?),
+            tag::FLOAT => ModuleItem::Double(f32::from_le_bytes(source.read_array()?).into()),
+            tag::DOUBLE => ModuleItem::Double(f64::from_le_bytes(source.read_array()?)),
+            tag::STRING => {
+                let mut string = Vec::new();
+                source.read_string(&mut string)?;
+                bytes += string.len();
+                ModuleItem::String(string)
+            }
+            _ => return Err(source.damaged_before(1, UNKNOWN_TAG)),
+        });
+    }
+    skip_items(source).map(|()| None)
 }
 
 pub(crate) fn skip_key_metadata<R: Read>(source: &mut ChecksumReader<R>) -> Result<String, RdbError> {
@@ -59,7 +94,7 @@ fn skip_item<R: Read>(source: &mut ChecksumReader<R>) -> Result<Option<bool>, Rd
         tag::FLOAT => source.skip_bytes(4)?,
         tag::DOUBLE => source.skip_bytes(8)?,
         tag::STRING => source.skip_string()?,
-        _ => return Err(source.damaged_before(1, "an unknown tag in the data of a module")),
+        _ => return Err(source.damaged_before(1, UNKNOWN_TAG)),
     }
     Ok(Some(true))
 }

@@ -1,10 +1,12 @@
 //! The definition of an index: which keys it covers, and its fields. Its stored form is its arguments of FT.CREATE.
 
 mod filter;
+mod named;
 mod parse;
 
 use std::collections::BTreeSet;
 
+pub use self::named::NamedDefinition;
 use crate::expression::Expression;
 use crate::text::Language;
 
@@ -39,10 +41,8 @@ pub struct Definition {
     pub has_positions: bool,
     /// False with NOFIELDS. Then a word counts for all text fields.
     pub tells_fields_apart: bool,
-    /// False with SKIPINITIALSCAN.
-    pub covers_old_keys: bool,
-    /// TEMPORARY: the time without use after which the index and its keys are removed.
-    pub idle_seconds_max: Option<usize>,
+    /// The options without a value that only save memory or time in Redis. They have no effect here.
+    pub hints: BTreeSet<&'static str>,
     pub fields: Vec<Field>,
 }
 
@@ -58,6 +58,8 @@ pub struct Field {
     pub is_indexed: bool,
     pub indexes_empty: bool,
     pub indexes_missing: bool,
+    /// WITHSUFFIXTRIE. It has no effect, because each dictionary can find suffixes.
+    pub has_suffix_hint: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -112,6 +114,15 @@ pub struct TagOptions {
     /// `None` makes each value one tag.
     pub separator: Option<u8>,
     pub is_case_sensitive: bool,
+}
+
+impl KeyType {
+    pub fn name(self) -> &'static str {
+        match self {
+            KeyType::Hash => "HASH",
+            KeyType::Json => "JSON",
+        }
+    }
 }
 
 impl Definition {

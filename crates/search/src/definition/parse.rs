@@ -1,5 +1,7 @@
 //! Parses the arguments of FT.CREATE. The options of a field can have any order.
 
+use std::collections::BTreeSet;
+
 use cairn_json::{Limits, Path};
 
 use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions};
@@ -11,6 +13,7 @@ use crate::text::{Language, to_lower_case};
 const FIELDS_MAX: usize = 1024;
 const TEXT_FIELDS_MAX: usize = FieldSet::BITS as usize;
 const STOP_WORDS_MAX: usize = 1024;
+const HINTS: [&str; 4] = ["MAXTEXTFIELDS", "NOHL", "NOFREQS", "SKIPINITIALSCAN"];
 
 /// The arguments that are not parsed yet.
 struct Arguments<'a>(&'a [Vec<u8>]);
@@ -65,8 +68,7 @@ impl Definition {
             stop_words: None,
             has_positions: true,
             tells_fields_apart: true,
-            covers_old_keys: true,
-            idle_seconds_max: None,
+            hints: BTreeSet::new(),
             fields: Vec::new(),
         };
         let mut rest = Arguments(&arguments);
@@ -112,6 +114,7 @@ impl Definition {
         };
         let score = |text| parse_number(text).filter(|score| (0.0..=1.0).contains(score));
         let name = |text: &[u8]| Some(text.to_vec());
+        rest.refuse("TEMPORARY")?;
         if let Some(key_type) = rest.option("ON", key_type)? {
             self.key_type = key_type;
         } else if let Some(prefixes) = rest.list("PREFIX")? {
@@ -128,8 +131,6 @@ impl Definition {
             self.score_field = field;
         } else if let field @ Some(_) = rest.option("PAYLOAD_FIELD", name)? {
             self.payload_field = field;
-        } else if let seconds @ Some(_) = rest.option("TEMPORARY", parse_count)? {
-            self.idle_seconds_max = seconds;
         } else if let Some(words) = rest.list("STOPWORDS")? {
             if words.len() > STOP_WORDS_MAX {
                 return Err(Error::TooMany(STOP_WORDS_MAX, "stop words"));
@@ -139,12 +140,9 @@ impl Definition {
             self.has_positions = false;
         } else if rest.skip("NOFIELDS") {
             self.tells_fields_apart = false;
-        } else if rest.skip("SKIPINITIALSCAN") {
-            self.covers_old_keys = false;
-        // Accept and ignore these options. They only choose data structures in Redis.
-        } else if !["MAXTEXTFIELDS", "NOHL", "NOFREQS", "ASYNC"].iter().any(|word| rest.skip(word))
-            && rest.option("INDEXALL", Some)?.is_none()
-        {
+        } else if let Some(hint) = HINTS.into_iter().find(|word| rest.skip(word)) {
+            self.hints.insert(hint);
+        } else if !rest.skip("ASYNC") && rest.option("INDEXALL", Some)?.is_none() {
             return Err(rest.next().map_or(Error::NoSchema, |word| Error::UnknownArgument(word.into())));
         }
         Ok(())
@@ -182,13 +180,16 @@ impl Definition {
             is_indexed: true,
             indexes_empty: false,
             indexes_missing: false,
+            has_suffix_hint: false,
         };
         while field.parse_option(rest)? {}
         if field.indexes_missing && !field.is_indexed {
             return Err(Error::Conflict("NOINDEX", "INDEXMISSING"));
         }
         let is_case_sensitive = matches!(field.kind, FieldKind::Tag(TagOptions { is_case_sensitive: true, .. }));
-        if field.sorting != Sorting::None && (is_case_sensitive || self.key_type == KeyType::Json) {
+        if field.sorting != Sorting::None
+            && (is_case_sensitive || field.kind == FieldKind::Numeric || self.key_type == KeyType::Json)
+        {
             field.sorting = Sorting::Unchanged;
         }
         self.fields.push(field);
@@ -241,9 +242,10 @@ impl Field {
             self.indexes_missing = true;
         } else if has_terms && rest.skip("INDEXEMPTY") {
             self.indexes_empty = true;
+        } else if has_terms && rest.skip("WITHSUFFIXTRIE") {
+            self.has_suffix_hint = true;
         } else {
-            // Accept and ignore WITHSUFFIXTRIE, because a search for a suffix works without it.
-            return Ok(has_terms && rest.skip("WITHSUFFIXTRIE"));
+            return Ok(false);
         }
         Ok(true)
     }

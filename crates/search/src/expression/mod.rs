@@ -21,6 +21,7 @@ const BYTES_MAX: usize = 128 << 20;
 pub struct Expression {
     root: Term,
     properties: Vec<Vec<u8>>,
+    text: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,6 +54,11 @@ enum Operator {
 }
 
 impl Expression {
+    /// Returns the text from which it was parsed.
+    pub fn text(&self) -> &[u8] {
+        &self.text
+    }
+
     /// Returns the names after `@`, each once.
     pub fn properties(&self) -> &[Vec<u8>] {
         &self.properties

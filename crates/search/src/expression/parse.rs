@@ -52,7 +52,7 @@ impl Expression {
             Parser { text_bytes: text.len(), rest: text.trim_ascii_start(), depth: 0, properties: Vec::new() };
         let root = parser.chain(0)?;
         if parser.rest.is_empty() {
-            Ok(Expression { root, properties: parser.properties })
+            Ok(Expression { text: text.to_vec(), root, properties: parser.properties })
         } else {
             Err(parser.unexpected("an operator"))
         }
@@ -116,8 +116,7 @@ impl<'t> Parser<'t> {
                 if self.skip(")") { Ok(inner) } else { Err(self.unexpected("a closing parenthesis")) }
             }
             quote @ (b'"' | b'\'') => {
-                let length =
-                    quoted_length(self.rest, quote).ok_or_else(|| self.unexpected("a text with two quotes"))?;
+                let length = quoted_length(self.rest, quote).ok_or_else(|| self.unexpected("a closing quote"))?;
                 Ok(Term::Literal(unescape(&self.take(length)[1..length - 1], can_be_escaped).into()))
             }
             b'@' if let length @ 1.. = word_length(&self.rest[1..]) => self.property(length),

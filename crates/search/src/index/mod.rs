@@ -94,6 +94,12 @@ impl Index {
         self.lock(slot).put(key, row, fingerprint, || self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
+    /// Returns the id of the present document of a key. It changes with each change of the indexed values.
+    pub fn id_of(&self, slot: u16, key: &[u8]) -> Option<u64> {
+        let key = self.key_ref(slot, key);
+        self.lock(slot).id_of(key)
+    }
+
     pub fn remove(&self, slot: u16, key: &[u8]) -> Backlog {
         let key = self.key_ref(slot, key);
         self.lock(slot).remove(key)
@@ -116,10 +122,11 @@ impl Index {
         keys
     }
 
-    /// Returns the current documents, reading one partition after the other. Later changes do not affect the snapshot.
+    /// Returns the current documents. Locks all partitions together. Later changes do not affect the snapshot.
     pub fn snapshot(&self) -> (Snapshot, Backlog) {
         let mut parts = Vec::new();
-        let backlogs = self.partitions.iter().map(|partition| partition.0.lock().add_parts(&mut parts));
+        let mut partitions: Vec<_> = self.partitions.iter().map(|partition| partition.0.lock()).collect();
+        let backlogs = partitions.iter_mut().map(|partition| partition.add_parts(&mut parts));
         let backlog = backlogs.max().expect("there is a partition");
         (Snapshot { definition: self.definition.clone(), seed: self.seed, parts }, backlog)
     }
@@ -144,6 +151,11 @@ impl Index {
         });
         partition.lock().end_job(sources, merged);
         true
+    }
+
+    /// Returns true while a change can give [`Backlog::Large`].
+    pub fn is_behind(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.0.lock().is_behind())
     }
 
     pub fn statistics(&self) -> Statistics {

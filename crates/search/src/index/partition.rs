@@ -93,8 +93,11 @@ impl Documents {
         let mut part = SegmentVersion::new(std::mem::take(&mut self.tail).close());
         std::mem::take(&mut self.removed_in_tail).iter().for_each(|document| part.remove(document));
         self.insert(self.segments.len(), part);
-        let raw_count = self.segments.iter().filter(|state| state.part.segment.inverted().is_none()).count();
-        if raw_count > RAW_SEGMENTS_MAX { Backlog::Large } else { Backlog::Some }
+        if self.is_behind() { Backlog::Large } else { Backlog::Some }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.segments.iter().filter(|state| state.part.segment.inverted().is_none()).count() > RAW_SEGMENTS_MAX
     }
 
     fn insert(&mut self, index: usize, part: SegmentVersion) {
@@ -116,6 +119,14 @@ impl Partition {
         self.keys.find(key, |id| {
             Some((id, self.documents.address(id))).filter(|(_, address)| self.documents.key(*address) == key.key)
         })
+    }
+
+    pub fn id_of(&self, key: KeyRef<'_>) -> Option<u64> {
+        self.find(key).map(|(id, _)| id)
+    }
+
+    pub fn is_behind(&self) -> bool {
+        self.documents.is_behind()
     }
 
     pub fn put(&mut self, key: KeyRef<'_>, row: &Row, fingerprint: u64, new_id: impl FnOnce() -> u64) -> Backlog {

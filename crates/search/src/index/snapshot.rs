@@ -1,4 +1,4 @@
-//! The documents of an index for one search. Each partition is as it was at one moment.
+//! The documents of an index at one moment, for one search.
 
 use std::sync::Arc;
 

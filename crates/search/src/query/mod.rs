@@ -49,6 +49,16 @@ impl Query {
     pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Result<Query, QueryError> {
         Ok(Query { root: parser::parse(text, definition, options)?.unwrap_or(Kind::Nothing.into()) })
     }
+
+    /// Returns a query for the documents that match all `queries`.
+    pub fn all_of(queries: Vec<Query>) -> Query {
+        let mut children: Vec<Node> = queries.into_iter().map(|query| query.root).collect();
+        let root = match children.len() {
+            1 => children.remove(0),
+            _ => Kind::And { children, closeness: Closeness::default(), form: AndForm::Sealed }.into(),
+        };
+        Query { root }
+    }
 }
 
 #[derive(Clone, Debug)]

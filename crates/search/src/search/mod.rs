@@ -8,16 +8,20 @@ mod score;
 mod select;
 mod set;
 
+use std::sync::Arc;
+
 use self::best::Best;
 use self::order::{Candidate, compare, first_by_field};
 pub use self::order::{Order, SortValue};
 use self::plan::{Planner, Step};
 use self::score::Bm25;
 use self::select::Selector;
+use crate::definition::Definition;
 use crate::error::QueryError;
-use crate::index::{SegmentVersion, Snapshot};
+use crate::index::{Index, SegmentVersion, Snapshot};
 use crate::meter::Meter;
 use crate::query::Query;
+use crate::row::Row;
 use crate::segment::Inverted;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -51,7 +55,10 @@ pub struct SearchOptions<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Hit<'s> {
+    pub slot: u16,
     pub key: &'s [u8],
+    /// Names this version of the document. See [`Index::id_of`](crate::Index::id_of).
+    pub id: u64,
     pub score: f64,
     pub sort_value: SortValue<'s>,
 }
@@ -105,6 +112,22 @@ impl Scoring<'_, '_> {
             group.iter_mut().zip(scores).for_each(|(candidate, score)| candidate.score = score);
         }
         Ok(())
+    }
+}
+
+impl Query {
+    /// Returns true if the query matches a document with this row.
+    pub fn matches(
+        &self,
+        definition: &Arc<Definition>,
+        row: &Row,
+        seed: u64,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<bool, QueryError> {
+        let index = Index::new(definition.clone(), 1, seed);
+        let _ = index.put(0, b"", row);
+        let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop };
+        Ok(index.snapshot().0.search(self, &options)?.total > 0)
     }
 }
 
@@ -171,10 +194,12 @@ impl Snapshot {
         if let Some(scoring) = scoring.as_ref().filter(|_| options.order != Order::Score) {
             scoring.add_scores(&context, &mut candidates)?;
         }
-        let hit = |Candidate { score, value, segment, document, .. }| Hit {
+        let hit = |Candidate { score, value, id, segment, document }| Hit {
+            slot: self.parts[segment].segment.slot(document),
+            id,
             key: self.parts[segment].segment.key(document),
             score: match scorer {
-                Some(Scorer::Normalized) if highest > 0.0 => score / highest,
+                Some(Scorer::Normalized) if highest > 0.0 => (score / highest).min(1.0),
                 Some(Scorer::Tangent(divisor)) => (score / divisor).tanh(),
                 _ => score,
             },

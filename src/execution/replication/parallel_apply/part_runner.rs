@@ -33,7 +33,7 @@ use super::threads::SharedRun;
 /// Returns the failure for a run that this server could not complete.
 pub fn failure_of_server(reason: &str) -> CommandFailure {
     let text = format!("a sequence of its commands cannot be completed: {reason}");
-    CommandFailure { text, cause: FailureCause::ServerState, may_have_changed: true }
+    CommandFailure { text, cause: FailureCause::ServerState, may_have_changed: true, is_about_index: false }
 }
 
 pub struct PartRunner {

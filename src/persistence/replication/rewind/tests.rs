@@ -14,7 +14,7 @@ use crate::log::fsync::FsyncPolicy;
 use crate::log::record::{self, Record};
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 use crate::log::transaction::{SlotChange, TransactionBuffer};
-use crate::persistence::functions;
+use crate::persistence::catalog;
 use crate::persistence::log_directory::LockedDirectory;
 use crate::persistence::log_store::{LogOptions, LogSizes};
 use crate::replication::history::{History, StreamPoint};
@@ -87,7 +87,7 @@ fn open_log(engine: &Arc<Engine>, disk: &SimulatedDisk) -> LogStore {
         refuse_truncated: false,
         sizes,
     };
-    functions::load_all(engine, &directory).unwrap();
+    catalog::load_all(engine, &directory).unwrap();
     let log = LogStore::open(&directory, engine, &options).unwrap();
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
     engine.resume_replication(disk);

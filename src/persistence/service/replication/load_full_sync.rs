@@ -20,7 +20,7 @@ use crate::persistence::log_store::{LogOptions, LogStore};
 use crate::persistence::replication::new_data_set::NewDataSet;
 use crate::persistence::replication::slot_copy_loader;
 use crate::persistence::service::{PersistenceService, log_options};
-use crate::persistence::{functions, import};
+use crate::persistence::{catalog, import};
 use crate::replication::incoming_sync::{ClientAccess, LoadPlan, ReplicaCondition, SyncError, SyncFormat};
 use crate::store::DbIndex;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -162,7 +162,7 @@ impl PersistenceService {
             (engine.keyspace.sequences(), was_position_stored)
         });
         // This call writes nothing, so it cannot fail.
-        let _ = functions::set_storage(engine, None);
+        let _ = catalog::set_storage(engine, None);
         log.stop_checkpoints();
         if let Err(error) = log.close() {
             tracing::warn!("The old log, which will be replaced, has failed: {error}");
@@ -209,11 +209,12 @@ impl PersistenceService {
         let options =
             LogOptions { last_fsync_round: old.log.journal.ticket(), ..log_options(engine, &engine.config.load()) };
         let directory = &old.log.directory;
-        match functions::load_all(engine, directory).and_then(|()| LogStore::open(directory, engine, &options)) {
+        match catalog::load_all(engine, directory).and_then(|()| LogStore::open(directory, engine, &options)) {
             Ok(log) => {
                 let is_exact = !engine.slots.has_refused() && engine.keyspace.sequences() == old.sequences;
                 engine.change_feeds(|feeds| {
                     feeds.set_log(Some(log.journal.clone()));
+                    engine.open_indexes();
                     if old.was_position_stored {
                         engine.store_position();
                     }

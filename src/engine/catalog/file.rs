@@ -1,13 +1,13 @@
-//! The file next to the log that stores the libraries of functions.
+//! The file next to the log that stores the catalog. Its name is `functions`.
 //!
-//! The slot logs do not contain libraries, because a library belongs to no slot. If the slot logs contained libraries,
-//! compaction, recovery and restore would need special cases. Libraries and data can be stored separately, because the
-//! log contains the changes that a function made, not the call of the function.
+//! The slot logs do not contain the catalog, because it belongs to no slot. If they did, compaction, recovery and restore
+//! would need special cases. Catalog and data can be stored separately, because the log contains the changes that a
+//! function made, not the call of the function.
 //!
 //! ```text
-//! payload with all libraries | payload with one library | payload with one library | ...
+//! payload with all items | payload with one library | payload with one library | ...
 //! ```
-//! Each payload has the format of FUNCTION DUMP. A later library replaces an earlier one with the same name. FUNCTION
+//! Each payload has the format of FUNCTION DUMP. A later item replaces an earlier one with the same name. FUNCTION
 //! LOAD appends a payload. All other changes write a new file and rename it.
 //!
 //! The first byte of a new payload stays 0 until all other bytes of the payload are on the disk. So after a crash, a
@@ -17,8 +17,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use super::flags;
-use super::library::LibrarySet;
+use cairn_search::NamedDefinition;
+
+use super::Catalog;
+use crate::engine::script::flags;
 use crate::log::manifest;
 use crate::log::storage::{Storage, StorageFile};
 use crate::rdb::libraries;
@@ -30,8 +32,8 @@ const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
-/// The library file of a running server.
-pub struct LibraryFile {
+/// The catalog file of a running server.
+pub struct CatalogFile {
     storage: Arc<dyn Storage>,
     file: Arc<dyn StorageFile>,
     end: u64,
@@ -39,46 +41,46 @@ pub struct LibraryFile {
     rewrite_at: u64,
 }
 
-impl LibraryFile {
-    /// Stores the libraries in the directory of a log. Keeps the file if it already has these libraries.
-    pub fn create(storage: &Arc<dyn Storage>, set: &LibrarySet) -> Result<LibraryFile, String> {
+impl CatalogFile {
+    /// Stores the catalog in the directory of a log. Keeps the file if it already has these items.
+    pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> Result<CatalogFile, String> {
         // On a full disk the server must still start. So the file is only written if its content changes.
         if let Ok(bytes) = read_file(&**storage)
             && let Ok((codes, end)) = decode(&bytes)
-            && codes.iter().map(Vec::as_slice).eq(set.codes())
+            && codes.iter().map(Vec::as_slice).eq(set.items())
         {
-            let library_file = LibraryFile::open(storage, end as u64)?;
+            let catalog_file = CatalogFile::open(storage, end as u64)?;
             if bytes.len() > end {
-                library_file.file.set_len(end as u64).map_err(failed)?;
+                catalog_file.file.set_len(end as u64).map_err(failed)?;
             }
-            return Ok(library_file);
+            return Ok(catalog_file);
         }
-        LibraryFile::open(storage, write(set.codes(), storage)?)
+        CatalogFile::open(storage, write(set.items(), storage)?)
     }
 
-    fn open(storage: &Arc<dyn Storage>, end: u64) -> Result<LibraryFile, String> {
+    fn open(storage: &Arc<dyn Storage>, end: u64) -> Result<CatalogFile, String> {
         let file = storage.open(FILE_NAME).map_err(failed)?;
-        Ok(LibraryFile { storage: storage.clone(), file, end, rewrite_at: SMALL_FILE_BYTES.max(2 * end) })
+        Ok(CatalogFile { storage: storage.clone(), file, end, rewrite_at: SMALL_FILE_BYTES.max(2 * end) })
     }
 
-    /// Replaces all libraries.
-    pub fn replace(&mut self, set: &LibrarySet) -> Result<(), String> {
-        self.rewrite(set.codes())
+    /// Replaces all items.
+    pub fn replace(&mut self, set: &Catalog) -> Result<(), String> {
+        self.rewrite(set.items())
     }
 
     fn rewrite<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
         // After an error, `file` may have lost its name. So the next change must write a new file, too.
         self.rewrite_at = 0;
-        *self = LibraryFile::open(&self.storage, write(codes, &self.storage)?)?;
+        *self = CatalogFile::open(&self.storage, write(codes, &self.storage)?)?;
         Ok(())
     }
 
     /// Adds a library. `set` must match the current content of the file.
-    pub fn add(&mut self, code: &[u8], set: &LibrarySet) -> Result<(), String> {
+    pub fn add(&mut self, code: &[u8], set: &Catalog) -> Result<(), String> {
         if set.libraries().len() == 0 || self.end >= self.rewrite_at {
             // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
             // like a valid file without libraries.
-            return self.rewrite(set.codes().chain([code]));
+            return self.rewrite(set.items().chain([code]));
         }
         let mut payload = libraries::encode([code].into_iter(), false);
         let first = std::mem::replace(&mut payload[0], UNFINISHED);
@@ -99,10 +101,10 @@ impl LibraryFile {
 }
 
 fn failed(error: io::Error) -> String {
-    format!("MISCONF Errors writing to the file of functions: {error}")
+    format!("MISCONF Errors writing to the file of functions and indexes: {error}")
 }
 
-/// Writes a new file with these libraries and waits until it is on the disk. Returns its size.
+/// Writes a new file with these items and waits until it is on the disk. Returns its size.
 pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> Result<u64, String> {
     // The payload is not compressed, because compression takes much longer than writing.
     let payload = libraries::encode(codes, false);
@@ -122,22 +124,30 @@ fn read_file(storage: &dyn Storage) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the code of each library, sorted by name, and the end of the last finished payload.
+/// Returns the items in the order of [`Catalog::items`], and the end of the last finished payload.
 fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), libraries::LibrariesError> {
     let mut by_name = BTreeMap::new();
     let mut end = 0;
     while end == 0 || bytes.get(end).is_some_and(|first| *first != UNFINISHED) {
         let (codes, length) = libraries::decode_first(&bytes[end..])?;
         for code in codes {
-            let header = flags::parse_library_header(&code).map_err(|_| libraries::LibrariesError::Format)?;
-            by_name.insert(header.name, code);
+            let name = match NamedDefinition::decode(&code) {
+                Some(index) => (true, index.name),
+                // The caller reports a definition that this version cannot read.
+                None if NamedDefinition::is_encoded(&code) => (true, code.clone()),
+                None => {
+                    let header = flags::parse_library_header(&code).map_err(|_| libraries::LibrariesError::Format)?;
+                    (false, header.name.into_bytes())
+                }
+            };
+            by_name.insert(name, code);
         }
         end += length;
     }
     Ok((by_name.into_values().collect(), end))
 }
 
-/// Returns the code of all libraries in the directory of a log. Fails if the file is damaged, or if it is missing
+/// Returns all items in the directory of a log. Fails if the file is damaged, or if it is missing
 /// although the manifest says that it exists.
 pub fn read(storage: &dyn Storage) -> Result<Vec<Vec<u8>>, String> {
     let failed = |error: io::Error| format!("{FILE_NAME}: {error}");

@@ -1,0 +1,112 @@
+//! Gives a command a snapshot of an index that contains all earlier writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_search::{Order, Query, QueryError, QueryOptions, SearchOptions, Snapshot};
+
+use crate::base::clock;
+use crate::engine::Engine;
+use crate::engine::search::{LiveIndex, SlotAccess, SlotBusy};
+use crate::execution::Cx;
+use crate::resp::ReplyError;
+
+/// The reason why a query has ended without a reply.
+pub(super) enum Stop {
+    Failed(ReplyError),
+    /// Its time is over, or it must not run on this thread.
+    Interrupted,
+    /// The index has changed as a whole, so the query must begin again.
+    Outdated,
+}
+
+impl From<ReplyError> for Stop {
+    fn from(error: ReplyError) -> Stop {
+        Stop::Failed(error)
+    }
+}
+
+impl From<QueryError> for Stop {
+    fn from(error: QueryError) -> Stop {
+        if error == QueryError::Stopped { Stop::Interrupted } else { Stop::Failed(error.into()) }
+    }
+}
+
+impl From<SlotBusy> for Stop {
+    fn from(SlotBusy: SlotBusy) -> Stop {
+        Stop::Interrupted
+    }
+}
+
+/// Lets the indexes see the earlier writes of the transaction or the script.
+pub(super) fn index_own_writes(cx: &mut Cx<'_>) {
+    for id in cx.keyspace.slots.touched_slots() {
+        cx.keyspace.slots.slot(id).update_indexes();
+    }
+}
+
+/// Refreshes the stale slots of an index, or waits until other threads have done it.
+pub(super) fn wait_until_complete(
+    engine: &Engine,
+    live: &Arc<LiveIndex>,
+    access: &mut SlotAccess<'_, '_>,
+    is_cancelled: &dyn Fn() -> bool,
+) -> Result<(), Stop> {
+    let hasher = engine.keyspace.hasher();
+    if engine.slots.has_refused() {
+        return Err(ReplyError::new("MISCONF Some slots are refused, so the index lacks their keys").into());
+    }
+    while !live.is_complete() {
+        match access {
+            SlotAccess::Command(_) => return Ok(live.refresh_all(access, hasher)?),
+            SlotAccess::Until(..) => return Err(Stop::Interrupted),
+            SlotAccess::Waiting(_) if live.is_closed() => return Err(Stop::Outdated),
+            SlotAccess::Waiting(_) if is_cancelled() => return Err(Stop::Interrupted),
+            SlotAccess::Waiting(_) => {}
+        }
+        if !live.refresh_next(access, hasher)? {
+            std::thread::sleep(Duration::from_micros(200));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the documents of a complete index, without the keys and fields that have expired.
+pub(super) fn snapshot(
+    engine: &Engine,
+    live: &Arc<LiveIndex>,
+    access: &mut SlotAccess<'_, '_>,
+    must_stop: &dyn Fn() -> bool,
+) -> Result<Snapshot, Stop> {
+    let now_ms = clock::unix_ms();
+    while live.update_expired(now_ms, access, engine.keyspace.hasher())? {
+        if must_stop() {
+            return Err(Stop::Interrupted);
+        }
+    }
+    let snapshot = live.snapshot();
+    if live.is_closed() { Err(Stop::Outdated) } else { Ok(snapshot) }
+}
+
+/// Returns all keys of an index. The command must hold all slots.
+pub(super) fn all_keys(cx: &mut Cx<'_>, live: &Arc<LiveIndex>) -> Result<Vec<Vec<u8>>, ReplyError> {
+    index_own_writes(cx);
+    let (engine, never) = (cx.engine(), &|| false);
+    let mut access = SlotAccess::Command(&mut cx.keyspace.slots);
+    let snapshot = match wait_until_complete(engine, live, &mut access, never)
+        .and_then(|()| snapshot(engine, live, &mut access, never))
+    {
+        Ok(snapshot) => snapshot,
+        Err(Stop::Failed(error)) => return Err(error),
+        Err(Stop::Interrupted | Stop::Outdated) => unreachable!("the command holds all slots, and has no time limit"),
+    };
+    let query = Query::parse(b"*", live.definition(), &QueryOptions::default())?;
+    let options = SearchOptions {
+        order: Order::Age,
+        count: snapshot.document_count(),
+        scorer: None,
+        filter: None,
+        must_stop: never,
+    };
+    Ok(snapshot.search(&query, &options)?.hits.iter().map(|hit| hit.key.to_vec()).collect())
+}

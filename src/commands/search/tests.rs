@@ -1,0 +1,117 @@
+//! Tests of the commands for indexes. `tests/server/search.rs` has those that need the pool, files or replicas.
+
+use crate::execution::testing::TestServer;
+
+fn run(server: &mut TestServer, line: &str) -> String {
+    server.run(line).trim_end().replace("\r\n", " ")
+}
+
+/// Returns the total and the keys of a search.
+fn keys(server: &mut TestServer, query: &str) -> String {
+    let reply = run(server, &format!("FT.SEARCH i {query} NOCONTENT"));
+    reply.split(' ').filter(|word| !word.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+}
+
+fn server_with_index() -> TestServer {
+    let mut server = TestServer::new();
+    let create = "FT.CREATE i PREFIX 1 d: SCHEMA t TEXT n NUMERIC";
+    for line in ["HSET d:1 t red n 1", create, "FT.SEARCH i *", "HSET d:2 t blue n 2"] {
+        run(&mut server, line);
+    }
+    server.captured_effects();
+    server
+}
+
+#[test]
+fn an_index_follows_each_kind_of_change() {
+    let mut server = server_with_index();
+    for (line, expected) in [
+        ("HINCRBY d:1 n 5", ":2 d:2 d:1"),
+        ("COPY d:2 d:3", ":3 d:2 d:3 d:1"),
+        ("RENAME d:2 other", ":2 d:3 d:1"),
+        ("RENAME other d:4", ":3 d:3 d:4 d:1"),
+        ("SET d:4 text", ":2 d:3 d:1"),
+        ("HSET d:3 n invalid", ":1 d:1"),
+        ("HDEL d:3 n", ":2 d:1 d:3"),
+        ("MOVE d:1 1", ":1 d:3"),
+        ("SWAPDB 0 1", ":1 d:1"),
+        ("PEXPIREAT d:1 1", ":0"),
+        ("SWAPDB 1 0", ":1 d:3"),
+    ] {
+        run(&mut server, line);
+        assert_eq!(keys(&mut server, "* SORTBY n"), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_transaction_finds_its_own_writes() {
+    let mut server = server_with_index();
+    for line in ["MULTI", "HSET d:3 t red", "DEL d:1", "FT.SEARCH i red NOCONTENT"] {
+        run(&mut server, line);
+    }
+    assert_eq!(run(&mut server, "EXEC"), "*3 :1 :1 *2 :1 $3 d:3");
+}
+
+#[test]
+fn a_user_finds_and_removes_only_allowed_keys() {
+    let mut server = server_with_index();
+    for line in ["HSET d:3 n secret", "ACL SETUSER one on nopass ~d:2 %W~d:3 +@all", "AUTH one any"] {
+        run(&mut server, line);
+    }
+    assert_eq!(keys(&mut server, "*"), ":1 d:2");
+    assert!(!run(&mut server, "FT.INFO i").contains("secret"));
+    for line in ["FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD g TAG", "FT.ALIASADD a i"] {
+        assert!(run(&mut server, line).starts_with("-NOPERM"), "{line}");
+    }
+    run(&mut server, "ACL SETUSER reader on nopass %R~d:* ~d:2 +@all");
+    run(&mut server, "AUTH reader any");
+    assert_eq!(run(&mut server, "FT.ALIASADD a i"), "+OK");
+    assert!(run(&mut server, "FT.DROPINDEX i DD").starts_with("-NOPERM"));
+    assert_eq!(run(&mut server, "EXISTS d:2"), ":1");
+}
+
+#[test]
+fn only_the_removal_of_keys_reaches_the_log() {
+    let mut server = server_with_index();
+    run(&mut server, "DEL d:2");
+    server.captured_effects();
+    for line in ["FT.ALIASADD a i", "FT.ALTER a SCHEMA ADD g TAG", "FT.DROPINDEX a DD"] {
+        assert_eq!(run(&mut server, line), "+OK");
+    }
+    assert_eq!(server.effects(), ["DEL d:1"]);
+    assert_eq!(run(&mut server, "FT._LIST"), "*0");
+}
+
+#[test]
+fn only_a_flush_of_the_database_0_drops_the_indexes() {
+    let mut server = server_with_index();
+    for line in ["FUNCTION FLUSH", "SELECT 1", "FLUSHDB ASYNC"] {
+        run(&mut server, line);
+    }
+    assert!(run(&mut server, "FT.SEARCH i *").contains("only the database 0"));
+    run(&mut server, "SELECT 0");
+    assert_eq!(keys(&mut server, "red"), ":1 d:1");
+    run(&mut server, "FLUSHDB ASYNC");
+    assert_eq!(run(&mut server, "FT.SEARCH i *"), "-Unknown index name");
+}
+
+#[test]
+fn bad_calls_change_nothing() {
+    let mut server = server_with_index();
+    for (line, error) in [
+        ("FT.CREATE i SCHEMA a TAG", "-Index already exists"),
+        ("FT.CREATE j SCHEMA v VECTOR FLAT 0", "-VECTOR is not supported"),
+        ("FT.ALTER i SCHEMA ADD g TAG t TAG", "-Duplicate field in schema - t"),
+        ("FT.ALIASADD i i", "-Alias conflicts with an existing index name"),
+        ("FT.ALIASDEL a", "-Alias does not exist"),
+        ("FT.DROPINDEX j", "-Unknown index name"),
+        ("FT.DROPINDEX i XX", "-Unknown argument"),
+        ("FT.SEARCH i * SORTBY g", "-Property `g` not loaded nor in schema"),
+        ("FT.SEARCH i * LIMIT 1 1000000", "-LIMIT exceeds maximum of 1000000"),
+        ("FT.SEARCH i * RETURN 2 t", "-Bad arguments for RETURN: too few"),
+        ("FT.SEARCH i * HIGHLIGHT", "-HIGHLIGHT is not supported"),
+    ] {
+        assert_eq!(run(&mut server, line), error);
+    }
+    assert_eq!((run(&mut server, "FT._LIST"), keys(&mut server, "*")), ("*1 +i".into(), ":2 d:1 d:2".into()));
+}

@@ -1,0 +1,104 @@
+//! Rows of the commands for indexes. The versions are those of the module RediSearch.
+
+use crate::commands::search;
+use crate::execution::Handler;
+use crate::execution::spec::*;
+
+const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
+    CommandSpec::new(CommandGroup::Search, name, arity, flags | MODULE, category::SEARCH, handler)
+}
+
+const fn dropping(name: &'static str, handler: Handler) -> CommandSpec {
+    let categories = category::SEARCH | category::DANGEROUS | category::SLOW;
+    CommandSpec { categories, ..row(name, -2, CHANGES, handler) }
+}
+
+/// A command that Redis sends to its replicas, and writes to its append-only files.
+const fn of_stream(command: CommandSpec) -> CommandSpec {
+    command.doc("2.0.0", "Repeats a change of an index on a replica.", "O(1)").system()
+}
+
+const CHANGES: Flags = WRITE | ALL_SLOTS;
+const ADDS: Flags = CHANGES | DENYOOM;
+
+const INDEX: ArgSpec = string("index");
+const ALIAS: ArgSpec = string("alias");
+const FIELD: ArgSpec = block(
+    "field",
+    &[
+        string("identifier"),
+        string("name").token("AS").optional(),
+        one_of("type", &[word("text", "TEXT"), word("tag", "TAG"), word("numeric", "NUMERIC"), word("geo", "GEO")]),
+        string("option").optional().multiple(),
+    ],
+);
+const FILLS: &str = "O(1). A background job then reads all keys";
+
+pub static ROWS: &[CommandSpec] = &[
+    of_stream(row("_ft._aliasaddifnx", 3, ADDS, search::alias_add_if_missing)),
+    of_stream(row("_ft._aliasdelifx", 2, CHANGES, search::alias_del_if_present)),
+    of_stream(row("_ft._alterifnx", -6, ADDS, search::alter_if_missing)),
+    of_stream(row("_ft._createifnx", -4, ADDS, search::create_if_missing)),
+    of_stream(dropping("_ft._dropindexifx", search::drop_index_if_present)),
+    of_stream(row("_ft.aliasupdate", 3, ADDS, search::alias_update)),
+    of_stream(row("ft._aliasaddifnx", 3, ADDS, search::alias_add_if_missing)),
+    of_stream(row("ft._aliasdelifx", 2, CHANGES, search::alias_del_if_present)),
+    of_stream(row("ft._alterifnx", -6, ADDS, search::alter_if_missing)),
+    of_stream(row("ft._createifnx", -4, ADDS, search::create_if_missing)),
+    of_stream(dropping("ft._dropindexifx", search::drop_index_if_present)),
+    row("ft._list", 1, READONLY, search::list).doc("2.0.0", "Returns the names of all indexes.", "O(N), N: indexes"),
+    row("ft.aliasadd", 3, ADDS, search::alias_add)
+        .doc("1.0.0", "Gives an index another name.", "O(1)")
+        .args(&[ALIAS, INDEX]),
+    row("ft.aliasdel", 2, CHANGES, search::alias_del).doc("1.0.0", "Removes an alias.", "O(1)").args(&[ALIAS]),
+    row("ft.aliasupdate", 3, ADDS, search::alias_update)
+        .doc("1.0.0", "Adds an alias, or moves it to another index.", "O(1)")
+        .args(&[ALIAS, INDEX]),
+    row("ft.alter", -6, ADDS, search::alter).doc("1.0.0", "Adds fields to an index.", FILLS).args(&[
+        INDEX,
+        word("skip", "SKIPINITIALSCAN").optional(),
+        word("schema", "SCHEMA"),
+        word("add", "ADD"),
+        FIELD.multiple(),
+    ]),
+    row("ft.create", -4, ADDS, search::create)
+        .doc("1.0.0", "Creates an index of hashes or JSON documents.", FILLS)
+        .args(&[
+            INDEX,
+            one_of("type", &[word("hash", "HASH"), word("json", "JSON")]).token("ON").optional(),
+            block("prefixes", &[integer("count"), string("prefix").multiple()]).token("PREFIX").optional(),
+            string("option").optional().multiple(),
+            word("schema", "SCHEMA"),
+            FIELD.multiple(),
+        ]),
+    dropping("ft.drop", search::drop)
+        .doc("1.0.0", "Removes an index, and by default its keys.", "O(N), N: removed keys")
+        .deprecated("2.0.0", "`FT.DROPINDEX`")
+        .args(&[INDEX, word("keep", "KEEPDOCS").optional()]),
+    dropping("ft.dropindex", search::drop_index)
+        .doc("2.0.0", "Removes an index, and on request its keys.", "O(N), N: removed keys")
+        .args(&[INDEX, word("delete", "DD").optional()]),
+    row("ft.info", 2, READONLY, search::info)
+        .doc("1.0.0", "Returns the definition and the state of an index.", "O(N), N: fields")
+        .args(&[INDEX]),
+    row("ft.search", -3, READONLY | SCANS_SLOTS, search::search)
+        .doc("1.0.0", "Counts the documents that match a query, and returns the first ones.", "O(N), N: matches")
+        .args(&[
+            INDEX,
+            string("query"),
+            word("nocontent", "NOCONTENT").optional(),
+            word("withscores", "WITHSCORES").optional(),
+            block("return", &[integer("count"), string("field").multiple()]).token("RETURN").optional(),
+            block(
+                "sortby",
+                &[string("field"), one_of("order", &[word("asc", "ASC"), word("desc", "DESC")]).optional()],
+            )
+            .token("SORTBY")
+            .optional(),
+            block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
+            block("params", &[integer("count"), string("name-or-value").multiple()]).token("PARAMS").optional(),
+            integer("milliseconds").token("TIMEOUT").optional(),
+            integer("dialect").token("DIALECT").optional(),
+            string("option").optional().multiple(),
+        ]),
+];

@@ -1,0 +1,192 @@
+//! The *catalog*: the part of the data set that belongs to no slot. It has the libraries of functions, and the
+//! definitions of indexes. Files and full syncs carry it as a list of *items*, one for each library and each index.
+//!
+//! A change replaces the whole catalog. So a running function keeps its library, and a failed change has no effect. If
+//! there is a log, a file next to the log stores the catalog, see [`CatalogFile`].
+
+pub mod file;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cairn_search::NamedDefinition;
+use parking_lot::{Mutex, RwLock};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::file::CatalogFile;
+use super::script::{Function, Library};
+use crate::log::storage::Storage;
+
+/// The libraries and the definitions of indexes. Function names are unique, ignoring case. A clone shares the contents.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    libraries: BTreeMap<Arc<str>, Arc<Library>>,
+    functions: BTreeMap<Arc<str>, Arc<Function>>,
+    indexes: BTreeMap<Vec<u8>, Arc<CatalogIndex>>,
+}
+
+impl Catalog {
+    pub fn libraries(&self) -> impl ExactSizeIterator<Item = &Library> {
+        self.libraries.values().map(|library| &**library)
+    }
+
+    /// Returns the stored forms: the code of each library, and then each index.
+    pub fn items(&self) -> impl Iterator<Item = &[u8]> {
+        let codes = self.libraries().map(|library| &library.code.code[..]);
+        codes.chain(self.indexes.values().map(|index| &index.item[..]))
+    }
+
+    /// Returns a hash of all items. It is never 0.
+    pub fn digest(&self) -> u64 {
+        self.items().fold(0, |digest, item| xxh3_64_with_seed(item, digest)) | 1
+    }
+
+    pub fn indexes(&self) -> impl ExactSizeIterator<Item = &NamedDefinition> {
+        self.indexes.values().map(|index| &index.named)
+    }
+
+    pub fn index(&self, name: &[u8]) -> Option<&NamedDefinition> {
+        self.indexes.get(name).map(|index| &index.named)
+    }
+
+    pub fn index_with_alias(&self, alias: &[u8]) -> Option<&NamedDefinition> {
+        self.indexes().find(|index| index.aliases.contains(alias))
+    }
+
+    /// Finds an index by its name, or else by an alias.
+    pub fn find_index(&self, name: &[u8]) -> Option<&NamedDefinition> {
+        self.index(name).or_else(|| self.index_with_alias(name))
+    }
+
+    /// Adds an index, or replaces the index with the same name.
+    pub fn insert_index(&mut self, named: NamedDefinition) {
+        self.indexes.insert(named.name.clone(), Arc::new(CatalogIndex { item: named.encode(), named }));
+    }
+
+    pub fn remove_index(&mut self, name: &[u8]) {
+        self.indexes.remove(name);
+    }
+
+    pub fn clear_indexes(&mut self) {
+        self.indexes.clear();
+    }
+
+    pub fn clear_libraries(&mut self) {
+        (self.libraries, self.functions) = Default::default();
+    }
+
+    pub fn library(&self, name: &str) -> Option<&Library> {
+        self.libraries.get(name).map(|library| &**library)
+    }
+
+    pub fn function_count(&self) -> usize {
+        self.functions.len()
+    }
+
+    /// Fails if another library already uses one of the function names of `library`.
+    pub fn check(&self, library: &Library) -> Result<(), String> {
+        let is_taken = |function: &Function| {
+            let known = self.functions.get(&*lowercase(&function.name));
+            known.is_some_and(|known| known.library.name != library.code.name)
+        };
+        match library.functions.iter().find(|function| is_taken(function)) {
+            Some(taken) => Err(format!("ERR Function {} already exists", taken.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds a library, or replaces the library with the same name. If there is an error, the catalog does not change.
+    pub fn insert(&mut self, library: Library) -> Result<(), String> {
+        self.check(&library)?;
+        self.remove(&library.code.name);
+        self.functions
+            .extend(library.functions.iter().map(|function| (lowercase(&function.name).into(), function.clone())));
+        self.libraries.insert(library.code.name.as_str().into(), Arc::new(library));
+        Ok(())
+    }
+
+    pub fn remove(&mut self, name: &str) -> bool {
+        let removed = self.libraries.remove(name);
+        for function in removed.iter().flat_map(|library| &library.functions) {
+            self.functions.remove(&*lowercase(&function.name));
+        }
+        removed.is_some()
+    }
+}
+
+#[derive(Debug)]
+struct CatalogIndex {
+    named: NamedDefinition,
+    item: Vec<u8>,
+}
+
+fn lowercase(name: &str) -> String {
+    name.to_ascii_lowercase()
+}
+
+#[derive(Default)]
+pub struct CatalogStore {
+    current: RwLock<Arc<Catalog>>,
+    /// Locked during each change of the catalog.
+    file: Mutex<Option<CatalogFile>>,
+}
+
+impl CatalogStore {
+    pub fn current(&self) -> Arc<Catalog> {
+        self.current.read().clone()
+    }
+
+    pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
+        let name = std::str::from_utf8(name).ok()?;
+        let set = self.current.read();
+        match set.functions.get(name) {
+            Some(found) => Some(found.clone()),
+            None => set.functions.get(&*lowercase(name)).cloned(),
+        }
+    }
+
+    /// Adds a library. Fails if a library with the same name exists and `replaces` is false. If there is a file,
+    /// returns only after the library is on the disk.
+    pub fn insert(&self, library: Library, replaces: bool) -> Result<(), String> {
+        let mut file = self.file.lock();
+        {
+            let set = self.current.read();
+            if !replaces && set.library(&library.code.name).is_some() {
+                return Err(format!("ERR Library '{}' already exists", library.code.name));
+            }
+            set.check(&library)?;
+            if let Some(file) = &mut *file {
+                file.add(&library.code.code, &set)?;
+            }
+        }
+        Arc::make_mut(&mut self.current.write()).insert(library)
+    }
+
+    /// Changes the catalog. If `change` returns an error, it must not have changed anything. If there is a
+    /// file, the change becomes visible only when it is on the disk.
+    pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, String> {
+        let mut file = self.file.lock();
+        let Some(file) = &mut *file else {
+            return change(Arc::make_mut(&mut self.current.write()));
+        };
+        let mut set = (*self.current()).clone();
+        let result = change(&mut set)?;
+        file.replace(&set)?;
+        *self.current.write() = Arc::new(set);
+        Ok(result)
+    }
+
+    /// Replaces the catalog and its file by those of `other`, which is empty afterwards.
+    pub fn take_from(&self, other: &CatalogStore) {
+        let mut file = self.file.lock();
+        *file = other.file.lock().take();
+        *self.current.write() = std::mem::take(&mut *other.current.write());
+    }
+
+    /// Stores the catalog in the directory of a log from now on. `None` means that it is not stored.
+    pub fn set_storage(&self, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
+        let mut file = self.file.lock();
+        *file = storage.map(|storage| CatalogFile::create(storage, &self.current())).transpose()?;
+        Ok(())
+    }
+}

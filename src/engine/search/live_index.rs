@@ -1,0 +1,295 @@
+//! One index of a running server, with its stale slots and its background jobs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use cairn_search::{Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics};
+use parking_lot::Mutex;
+
+use super::rows::read_row;
+use super::stale_slots::StaleSlots;
+use super::{Host, SlotAccess, SlotBusy};
+use crate::base::hash::KeyHasher;
+use crate::base::key_slot::SlotId;
+use crate::base::{clock, random};
+use crate::engine::persistence_state::restriction;
+use crate::store::entry_table::CURSOR_END;
+use crate::store::{DbRef, EntryRef};
+
+/// A refresh unlocks its slot after this many keys.
+const KEYS_PER_LOCK: usize = 64;
+/// After this time, a job lets the jobs of other indexes run.
+const JOB_MS: u64 = 5;
+
+/// Why an index is built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Command,
+    /// A start or a full sync.
+    Load,
+}
+
+pub struct LiveIndex {
+    pub name: Vec<u8>,
+    index: Index,
+    stale: StaleSlots,
+    /// The number of slots that were stale at first.
+    first_stale_count: usize,
+    is_rebuilding: AtomicBool,
+    is_closed: AtomicBool,
+    stale_mark_count: AtomicU64,
+    failures: Mutex<Failures>,
+    jobs: Mutex<Jobs>,
+    host: Arc<Host>,
+}
+
+/// The keys that could not be indexed.
+#[derive(Clone, Default)]
+pub struct Failures {
+    pub count: u64,
+    pub last: Option<(Vec<u8>, RowError)>,
+}
+
+#[derive(Default)]
+struct Jobs {
+    /// The number of jobs that wait or run.
+    count: usize,
+    /// True if there is new work that no job may have seen.
+    is_wanted: bool,
+}
+
+impl LiveIndex {
+    pub(super) fn new(
+        named: &NamedDefinition,
+        host: Arc<Host>,
+        origin: Origin,
+        slots_with_keys: impl Iterator<Item = SlotId>,
+    ) -> LiveIndex {
+        let stale = StaleSlots::new(slots_with_keys);
+        LiveIndex {
+            name: named.name.clone(),
+            index: Index::new(named.definition.clone(), host.thread_count, random::below(u64::MAX)),
+            first_stale_count: stale.count(),
+            stale,
+            is_rebuilding: AtomicBool::new(origin == Origin::Load),
+            is_closed: AtomicBool::new(false),
+            stale_mark_count: AtomicU64::new(0),
+            failures: Mutex::default(),
+            jobs: Mutex::default(),
+            host,
+        }
+    }
+
+    pub fn definition(&self) -> &Arc<Definition> {
+        self.index.definition()
+    }
+
+    pub fn statistics(&self) -> Statistics {
+        self.index.statistics()
+    }
+
+    pub fn failures(&self) -> Failures {
+        self.failures.lock().clone()
+    }
+
+    /// Returns the share of the slots that are not stale, from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        let count = self.stale.count();
+        1.0 - count as f64 / self.first_stale_count.max(count).max(1) as f64
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.stale.count() == 0
+    }
+
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.is_rebuilding.load(Ordering::Relaxed) && !self.is_complete()
+    }
+
+    /// Returns true if the index no longer follows the keys, because its definition was changed or removed.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    /// If this number has changed during a query, the query may have read a slot that the index did not match.
+    pub fn stale_mark_count(&self) -> u64 {
+        self.stale_mark_count.load(Ordering::SeqCst)
+    }
+
+    /// Stops following the keys. Schedules a last job, so that a pool thread usually frees the memory.
+    pub(super) fn close(self: &Arc<LiveIndex>) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.schedule();
+    }
+
+    pub fn snapshot(self: &Arc<LiveIndex>) -> Snapshot {
+        let (snapshot, backlog) = self.index.snapshot();
+        self.on_backlog(backlog);
+        snapshot
+    }
+
+    /// Returns true if the document of the key still has this id. The slot must be locked.
+    pub fn has_document(&self, id: SlotId, key: &[u8], document_id: u64) -> bool {
+        self.index.id_of(id.number(), key) == Some(document_id)
+    }
+
+    // ---- following the keys ---------------------------------------------------------------------------------------
+
+    pub(super) fn mark_stale(self: &Arc<LiveIndex>, id: SlotId) {
+        self.stale.add(id);
+        self.stale_mark_count.fetch_add(1, Ordering::SeqCst);
+        self.schedule();
+    }
+
+    /// Makes the index match one key of a locked slot.
+    pub(super) fn update_key(
+        self: &Arc<LiveIndex>,
+        id: SlotId,
+        db: DbRef<'_>,
+        hasher: &KeyHasher,
+        key: &[u8],
+        now_ms: u64,
+    ) {
+        if self.definition().has_prefix_of(key) {
+            self.update_entry(id, key, db.find(hasher.hash(key), key).map(|at| db.entry(at)), now_ms);
+        }
+    }
+
+    fn update_entry(self: &Arc<LiveIndex>, id: SlotId, key: &[u8], entry: Option<EntryRef<'_>>, now_ms: u64) {
+        let row = entry.map_or(Ok(None), |entry| read_row(self.definition(), entry, now_ms));
+        let row = row.unwrap_or_else(|error| {
+            let mut failures = self.failures.lock();
+            *failures = Failures { count: failures.count + 1, last: Some((key.to_vec(), error)) };
+            None
+        });
+        self.on_backlog(match row {
+            Some(row) => self.index.put(id.number(), key, &row),
+            None => self.index.remove(id.number(), key),
+        });
+    }
+
+    /// Compares a slot with the index. Commands can change it between two steps, and then update the index themselves.
+    fn refresh(
+        self: &Arc<LiveIndex>,
+        id: SlotId,
+        access: &mut SlotAccess<'_, '_>,
+        hasher: &KeyHasher,
+    ) -> Result<(), SlotBusy> {
+        access.read(id, |db| {
+            self.on_backlog(self.index.retain_in_slot(id.number(), |key| db.find(hasher.hash(key), key).is_some()));
+        })?;
+        let mut cursor = 0;
+        while cursor < CURSOR_END && !self.is_closed() {
+            access.read(id, |db| {
+                let (mut count, now_ms) = (0, clock::unix_ms());
+                cursor = if db.is_empty() { CURSOR_END } else { cursor };
+                while cursor < CURSOR_END && count < KEYS_PER_LOCK {
+                    cursor = db.scan(cursor as u32, hasher, |entry| {
+                        count += 1;
+                        if self.definition().has_prefix_of(entry.key()) {
+                            self.update_entry(id, entry.key(), Some(entry), now_ms);
+                        }
+                    });
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Refreshes one stale slot. Returns false if none is left, apart from those that other threads refresh.
+    pub fn refresh_next(
+        self: &Arc<LiveIndex>,
+        access: &mut SlotAccess<'_, '_>,
+        hasher: &KeyHasher,
+    ) -> Result<bool, SlotBusy> {
+        let Some(claim) = self.stale.claim() else { return Ok(false) };
+        self.refresh(claim.id, access, hasher).inspect_err(|SlotBusy| self.schedule())?;
+        claim.finish();
+        Ok(true)
+    }
+
+    /// Refreshes all stale slots, also those that other threads have claimed. These threads may wait for a slot that the
+    /// caller holds.
+    pub fn refresh_all(
+        self: &Arc<LiveIndex>,
+        access: &mut SlotAccess<'_, '_>,
+        hasher: &KeyHasher,
+    ) -> Result<(), SlotBusy> {
+        while self.refresh_next(access, hasher)? {}
+        self.stale.all().into_iter().try_for_each(|id| self.refresh(id, access, hasher))
+    }
+
+    /// Updates some documents whose key or field has expired before `now_ms`. Returns false if there are none.
+    pub fn update_expired(
+        self: &Arc<LiveIndex>,
+        now_ms: u64,
+        access: &mut SlotAccess<'_, '_>,
+        hasher: &KeyHasher,
+    ) -> Result<bool, SlotBusy> {
+        let keys = self.index.expired_keys(now_ms, KEYS_PER_LOCK);
+        for key in &keys {
+            let id = SlotId::of_key(key);
+            access.read(id, |db| self.update_key(id, db, hasher, key, now_ms))?;
+        }
+        Ok(!keys.is_empty())
+    }
+
+    // ---- background jobs ------------------------------------------------------------------------------------------
+
+    fn on_backlog(self: &Arc<LiveIndex>, backlog: Backlog) {
+        if backlog == Backlog::Large
+            && let Some(engine) = self.host.engine.upgrade()
+        {
+            engine.persistence.set_restriction(restriction::INDEX_BEHIND, true);
+        }
+        if backlog != Backlog::None {
+            self.schedule();
+        }
+    }
+
+    /// Makes sure that a job looks for work after this call.
+    pub(super) fn schedule(self: &Arc<LiveIndex>) {
+        let mut jobs = self.jobs.lock();
+        jobs.is_wanted = true;
+        if jobs.count < self.host.thread_count {
+            jobs.count += 1;
+            let job = Job(self.clone());
+            drop(jobs);
+            self.host.pool.run(move || job.run());
+        }
+    }
+}
+
+/// A job that waits or runs. Dropping it decrements [`Jobs::count`], also after a panic.
+struct Job(Arc<LiveIndex>);
+
+impl Job {
+    fn run(self) {
+        let (live, end_ms) = (self.0.clone(), clock::steady_ms() + JOB_MS);
+        let Some(engine) = live.host.engine.upgrade() else { return };
+        live.jobs.lock().is_wanted = false;
+        let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
+        let mut has_work = !live.is_closed();
+        while has_work && clock::steady_ms() < end_ms {
+            has_work = live.index.work() || live.refresh_next(&mut access, hasher) == Ok(true);
+        }
+        if live.is_complete() {
+            live.is_rebuilding.store(false, Ordering::Relaxed);
+        }
+        let is_behind = |other: &Arc<LiveIndex>| other.index.is_behind();
+        let is_throttling = engine.persistence.restrictions() & restriction::INDEX_BEHIND != 0;
+        if is_throttling && !engine.indexes.all().iter().any(is_behind) {
+            engine.persistence.set_restriction(restriction::INDEX_BEHIND, false);
+        }
+        drop(self);
+        if has_work || live.jobs.lock().is_wanted {
+            live.schedule();
+        }
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.0.jobs.lock().count -= 1;
+    }
+}

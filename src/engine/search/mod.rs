@@ -1,0 +1,109 @@
+//! Keeps an index for each definition in the catalog. The crate `cairn-search` has the indexes themselves.
+//!
+//! When a slot is unlocked, each index matches the keys of this slot, or has marked the slot as *stale*. A command
+//! updates the indexes with the keys that it has changed (`store/indexer.rs`). If any key may have changed, as after
+//! FT.CREATE or a full sync, the slot becomes stale. Then a background job compares it with the index, and queries wait.
+
+mod live_index;
+pub mod rows;
+mod slot_access;
+mod stale_slots;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock, Weak};
+
+use arc_swap::ArcSwap;
+
+pub use self::live_index::LiveIndex;
+use self::live_index::Origin;
+pub use self::slot_access::{SlotAccess, SlotBusy};
+use super::Engine;
+use super::pool::Pool;
+use crate::base::clock;
+use crate::base::hash::KeyHasher;
+use crate::base::key_slot::SlotId;
+use crate::store::DbRef;
+use crate::store::indexer::{ChangedKeys, KeyIndexer};
+
+#[derive(Default)]
+pub struct Indexes {
+    /// Sorted by name.
+    live: ArcSwap<Vec<Arc<LiveIndex>>>,
+    /// Only a server that has loaded its data has this. The engines of tools and of full syncs keep no indexes.
+    host: OnceLock<Arc<Host>>,
+}
+
+/// What the background jobs need.
+struct Host {
+    engine: Weak<Engine>,
+    /// Queries use another pool, so they cannot delay these jobs.
+    pool: Pool,
+    thread_count: usize,
+}
+
+impl Engine {
+    /// Must be called after a data set was loaded, while no command runs. Begins to rebuild its indexes.
+    pub fn open_indexes(self: &Arc<Engine>) {
+        let thread_count = self.statistics.workers.len();
+        let host = || Arc::new(Host { engine: Arc::downgrade(self), pool: Pool::new(thread_count), thread_count });
+        self.indexes.host.get_or_init(host);
+        self.indexes.match_catalog(Origin::Load);
+    }
+}
+
+impl Indexes {
+    /// Must be called after each change of the definitions, by a command that holds all slots.
+    pub fn follow_catalog(self: &Arc<Indexes>) {
+        self.match_catalog(Origin::Command);
+    }
+
+    fn match_catalog(self: &Arc<Indexes>, origin: Origin) {
+        let Some((host, engine)) = self.host.get().and_then(|host| Some((host, host.engine.upgrade()?))) else {
+            return;
+        };
+        let (catalog, old) = (engine.catalog.current(), self.all());
+        // A cluster node has only some of the keys, so it builds no index.
+        let definitions = catalog.indexes().filter(|_| !engine.config.load().cluster_enabled);
+        let live = definitions.map(|named| match self.find(&named.name) {
+            Some(kept) if origin == Origin::Command && Arc::ptr_eq(kept.definition(), &named.definition) => kept,
+            _ => Arc::new(LiveIndex::new(named, host.clone(), origin, engine.keyspace.occupied.iter())),
+        });
+        let live = Arc::new(live.collect::<Vec<_>>());
+        self.live.store(live.clone());
+        engine.keyspace.set_indexed(self.clone(), !live.is_empty());
+        old.iter().filter(|index| !live.iter().any(|kept| Arc::ptr_eq(kept, index))).for_each(LiveIndex::close);
+        live.iter().for_each(LiveIndex::schedule);
+    }
+
+    pub fn all(&self) -> Arc<Vec<Arc<LiveIndex>>> {
+        self.live.load_full()
+    }
+
+    /// Aliases do not count.
+    pub fn find(&self, name: &[u8]) -> Option<Arc<LiveIndex>> {
+        let live = self.live.load();
+        live.binary_search_by(|index| index.name[..].cmp(name)).ok().map(|at| live[at].clone())
+    }
+
+    /// Returns true until the indexes of a loaded data set have all its keys.
+    pub fn are_rebuilding(&self) -> bool {
+        self.live.load().iter().any(|index| index.is_rebuilding())
+    }
+}
+
+impl KeyIndexer for Indexes {
+    fn covers(&self, key: &[u8]) -> bool {
+        self.live.load().iter().any(|index| index.definition().has_prefix_of(key))
+    }
+
+    fn update(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, changes: &ChangedKeys) {
+        let now_ms = clock::unix_ms();
+        for index in self.live.load().iter() {
+            let update = || changes.keys().for_each(|key| index.update_key(id, db, hasher, key, now_ms));
+            if changes.is_whole_slot || catch_unwind(AssertUnwindSafe(update)).is_err() {
+                // If no thread can start, the slot is still marked. The next query refreshes it.
+                let _ = catch_unwind(AssertUnwindSafe(|| index.mark_stale(id)));
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The slots whose keys an index may lack. Several threads can refresh them, each slot by one thread at a time.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+use crate::base::key_slot::SlotId;
+
+pub(super) struct StaleSlots(Mutex<Sets>);
+
+/// A slot is in both sets if it has become stale again during its refresh.
+struct Sets {
+    waiting: BTreeSet<SlotId>,
+    claimed: BTreeSet<SlotId>,
+}
+
+/// The right to refresh one slot. Unless [`Claim::finish`] is called, the slot stays stale.
+pub(super) struct Claim<'a> {
+    slots: &'a StaleSlots,
+    pub id: SlotId,
+    is_finished: bool,
+}
+
+impl StaleSlots {
+    pub fn new(slots: impl Iterator<Item = SlotId>) -> StaleSlots {
+        StaleSlots(Mutex::new(Sets { waiting: slots.collect(), claimed: BTreeSet::new() }))
+    }
+
+    pub fn add(&self, id: SlotId) {
+        self.0.lock().waiting.insert(id);
+    }
+
+    /// Returns the number of stale slots. A slot in both sets counts twice.
+    pub fn count(&self) -> usize {
+        let sets = self.0.lock();
+        sets.waiting.len() + sets.claimed.len()
+    }
+
+    pub fn claim(&self) -> Option<Claim<'_>> {
+        let sets = &mut *self.0.lock();
+        let id = *sets.waiting.difference(&sets.claimed).next()?;
+        sets.waiting.remove(&id);
+        sets.claimed.insert(id);
+        Some(Claim { slots: self, id, is_finished: false })
+    }
+
+    pub fn all(&self) -> Vec<SlotId> {
+        let sets = self.0.lock();
+        sets.waiting.union(&sets.claimed).copied().collect()
+    }
+}
+
+impl Claim<'_> {
+    pub fn finish(mut self) {
+        self.is_finished = true;
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        let mut sets = self.slots.0.lock();
+        sets.claimed.remove(&self.id);
+        sets.waiting.extend((!self.is_finished).then_some(self.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_stays_stale_after_a_change_during_its_refresh_and_after_a_failed_one() {
+        let slots = StaleSlots::new(SlotId::new(7).into_iter());
+        let claim = slots.claim().unwrap();
+        slots.add(claim.id);
+        assert!(slots.claim().is_none());
+        claim.finish();
+        drop(slots.claim().unwrap());
+        slots.claim().unwrap().finish();
+        assert_eq!(slots.count(), 0);
+    }
+}

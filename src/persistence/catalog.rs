@@ -1,0 +1,70 @@
+//! The catalog on disk: in the file `functions` of the log, and in snapshots.
+
+use std::sync::Arc;
+
+use cairn_search::NamedDefinition;
+
+use super::log_directory::LockedDirectory;
+use crate::engine::Engine;
+use crate::engine::catalog::{Catalog, file};
+use crate::engine::script::Library;
+use crate::log::storage::Storage;
+
+enum Item {
+    Library(Library),
+    Index(NamedDefinition),
+}
+
+/// Loads the catalog in the directory of a log. From now on, its changes are saved there. Must be called before the log
+/// is opened, because a manifest of the current version requires the file `functions`.
+pub fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> {
+    let failed = |error: String| format!("{}: {error}", directory.path.display());
+    for item in file::read(&*directory.storage).map_err(failed)? {
+        load_item(engine, &item).map_err(|error| failed(format!("{}: {error}", file::FILE_NAME)))?;
+    }
+    set_storage(engine, Some(&directory.storage))
+}
+
+/// Sets the directory where changes of the catalog are saved. `None` means that they are not saved.
+pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
+    engine.catalog.set_storage(storage)
+}
+
+/// Loads a library or the definition of an index. Replaces an existing one with the same name.
+pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
+    match compile(engine, item)? {
+        Item::Library(library) => engine.catalog.insert(library, true),
+        Item::Index(index) => engine.catalog.update(|catalog| {
+            catalog.insert_index(index);
+            Ok(())
+        }),
+    }
+}
+
+/// Returns the catalog with these items. The catalog of the server does not change.
+pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String> {
+    let mut catalog = Catalog::default();
+    for item in items {
+        match compile(engine, item)? {
+            Item::Library(library) => catalog.insert(library)?,
+            Item::Index(index) => catalog.insert_index(index),
+        }
+    }
+    Ok(catalog)
+}
+
+fn compile(engine: &Engine, item: &[u8]) -> Result<Item, String> {
+    if NamedDefinition::is_encoded(item) {
+        let index = NamedDefinition::decode(item);
+        return index.map(Item::Index).ok_or("the definition of an index is damaged, or needs a newer Cairn".into());
+    }
+    let script_engine =
+        engine.scripting.interpreter.get().ok_or("function libraries need a script engine, and there is none")?;
+    let library = Library::load(&**script_engine, item, 0);
+    library.map(Item::Library).map_err(|error| String::from_utf8_lossy(&error).into_owned())
+}
+
+/// Loads all libraries again from their code.
+pub fn reload_libraries(engine: &Engine) -> Result<(), String> {
+    engine.catalog.current().libraries().try_for_each(|library| load_item(engine, &library.code.code))
+}

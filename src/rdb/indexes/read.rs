@@ -1,0 +1,154 @@
+//! Turns the items of `ft_index0` into the arguments of FT.CREATE.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use cairn_search::{Definition, NamedDefinition};
+
+use super::{LANGUAGES, READ_VERSIONS, VERSION_WITH_INDEX_ALL, field_option, field_type, index_flag, tag_flag};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::RdbError;
+use crate::types::rdb::module_data::{self, ModuleItem};
+
+/// Limit for the memory of all definitions in a file.
+const BYTES_MAX: usize = 1 << 30;
+
+/// Reads the data after its id. Returns `None` if it has a version or an option that Cairn lacks.
+pub fn read<R: Read>(source: &mut ChecksumReader<R>, id: u64) -> Result<Option<Vec<NamedDefinition>>, RdbError> {
+    let (version, items) = (module_data::version(id), module_data::read_items(source, BYTES_MAX)?);
+    Ok(items.and_then(|items| Items { rest: items.into_iter(), version }.all()))
+}
+
+struct Items {
+    rest: std::vec::IntoIter<ModuleItem>,
+    version: u8,
+}
+
+#[derive(Default)]
+struct Arguments(Vec<Vec<u8>>);
+
+impl Arguments {
+    fn add(&mut self, argument: impl AsRef<[u8]>) {
+        self.0.push(argument.as_ref().to_vec());
+    }
+
+    fn add_option(&mut self, name: &str, value: impl AsRef<[u8]>) {
+        self.add(name);
+        self.add(value);
+    }
+
+    fn add_list(&mut self, name: &str, values: Vec<Vec<u8>>) {
+        self.add_option(name, values.len().to_string());
+        self.0.extend(values);
+    }
+}
+
+impl Items {
+    fn integer(&mut self) -> Option<u64> {
+        if let ModuleItem::Integer(integer) = self.rest.next()? { Some(integer) } else { None }
+    }
+
+    fn double(&mut self) -> Option<f64> {
+        if let ModuleItem::Double(double) = self.rest.next()? { Some(double) } else { None }
+    }
+
+    fn bytes(&mut self) -> Option<Vec<u8>> {
+        if let ModuleItem::String(bytes) = self.rest.next()? { Some(bytes) } else { None }
+    }
+
+    fn text(&mut self) -> Option<Vec<u8>> {
+        let mut bytes = self.bytes()?;
+        (bytes.pop()? == 0).then_some(bytes)
+    }
+
+    fn optional_text(&mut self) -> Option<Option<Vec<u8>>> {
+        if self.integer()? == 0 { Some(None) } else { self.text().map(Some) }
+    }
+
+    fn list<T>(&mut self, mut read: impl FnMut(&mut Items) -> Option<T>) -> Option<Vec<T>> {
+        (0..self.integer()?).map(|_| read(self)).collect()
+    }
+
+    fn all(mut self) -> Option<Vec<NamedDefinition>> {
+        self.integer()?;
+        let indexes = self.list(Items::index)?;
+        self.rest.all(|item| item == ModuleItem::Integer(0)).then_some(indexes)
+    }
+
+    fn index(&mut self) -> Option<NamedDefinition> {
+        let (name, flags) = (self.text()?, self.integer()?);
+        if !READ_VERSIONS.contains(&self.version) || flags & (index_flag::SYNONYMS | index_flag::TEMPORARY) != 0 {
+            return None;
+        }
+        let (mut arguments, mut schema) = (Arguments::default(), Arguments::default());
+        self.list(|items| items.field(&mut schema))?;
+        self.rule(&mut arguments)?;
+        let has = |flag: u64| flags & flag != 0;
+        let words = [
+            (has(index_flag::MANY_TEXT_FIELDS), "MAXTEXTFIELDS"),
+            (!has(index_flag::POSITIONS), "NOOFFSETS"),
+            (has(index_flag::POSITIONS) && !has(index_flag::BYTE_OFFSETS), "NOHL"),
+            (!has(index_flag::FIELD_SETS), "NOFIELDS"),
+            (!has(index_flag::FREQUENCIES), "NOFREQS"),
+            (has(index_flag::SKIPS_SCAN), "SKIPINITIALSCAN"),
+        ];
+        words.iter().filter(|(is_given, _)| *is_given).for_each(|(_, word)| arguments.add(word));
+        if has(index_flag::STOP_WORDS) {
+            arguments.add_list("STOPWORDS", self.list(Items::bytes)?);
+        }
+        let (_timeout, aliases) = (self.integer()?, self.list(Items::text)?);
+        arguments.add("SCHEMA");
+        arguments.0.extend(schema.0);
+        let definition = Arc::new(Definition::parse(arguments.0).ok()?);
+        Some(NamedDefinition { name, aliases: aliases.into_iter().collect(), definition })
+    }
+
+    fn field(&mut self, schema: &mut Arguments) -> Option<()> {
+        let (name, path) = (self.text()?, self.optional_text()?);
+        let (kind, options, _sort_place) = (self.integer()?, self.integer()?, self.integer()?);
+        if let Some(path) = path {
+            schema.add(path);
+            schema.add("AS");
+        }
+        schema.add(name);
+        match kind {
+            field_type::NUMERIC => schema.add("NUMERIC"),
+            field_type::GEO => schema.add("GEO"),
+            field_type::TEXT => {
+                let (_number, weight) = (self.integer()?, self.double()?);
+                schema.add("TEXT");
+                schema.add_option("WEIGHT", weight.to_string());
+            }
+            field_type::TAG => {
+                let (flags, separator) = (self.integer()?, self.bytes()?);
+                schema.add("TAG");
+                if separator != [0] {
+                    schema.add_option("SEPARATOR", separator);
+                }
+                if flags & tag_flag::CASE_SENSITIVE != 0 {
+                    schema.add("CASESENSITIVE");
+                }
+            }
+            _ => return None,
+        }
+        let known = field_option::WORDS.iter().fold(field_option::UNORDERED, |all, (bit, _)| all | bit);
+        let is_given =
+            |bit: u64| options & bit != 0 && (bit != field_option::UNF || options & field_option::SORTABLE != 0);
+        field_option::WORDS.iter().filter(|(bit, _)| is_given(*bit)).for_each(|(_, word)| schema.add(word));
+        (options & !known == 0).then_some(())
+    }
+
+    fn rule(&mut self, arguments: &mut Arguments) -> Option<()> {
+        arguments.add_option("ON", self.text()?);
+        arguments.add_list("PREFIX", self.list(Items::text)?);
+        for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
+            self.optional_text()?.into_iter().for_each(|text| arguments.add_option(option, text));
+        }
+        arguments.add_option("SCORE", self.double()?.to_string());
+        arguments.add_option("LANGUAGE", LANGUAGES.split(' ').nth(self.integer()?.try_into().ok()?)?);
+        if self.version >= VERSION_WITH_INDEX_ALL {
+            self.integer()?;
+        }
+        Some(())
+    }
+}

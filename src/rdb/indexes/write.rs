@@ -1,0 +1,138 @@
+//! Writes definitions as `ft_index0`.
+
+use std::io::{self, Write};
+
+use cairn_search::{Definition, Field, FieldKind, NamedDefinition, Sorting};
+
+use super::{
+    BEFORE_KEYS, LANGUAGES, NAME, NO_TIMEOUT, WRITTEN_VERSION, field_option, field_type, index_flag, tag_flag,
+};
+use crate::types::rdb::format::opcode;
+use crate::types::rdb::module_data::{self, tag};
+use crate::types::rdb::primitives::RdbEncoder;
+
+/// With more text fields, Redis needs [`index_flag::MANY_TEXT_FIELDS`].
+const FEW_TEXT_FIELDS_MAX: usize = 32;
+
+pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, indexes: &[NamedDefinition]) -> io::Result<()> {
+    encoder.write_byte(opcode::MODULE_AUX)?;
+    encoder.write_length(const { module_data::id(NAME, WRITTEN_VERSION) })?;
+    let mut items = Items(encoder);
+    items.unsigned(BEFORE_KEYS)?;
+    items.unsigned(indexes.len() as u64)?;
+    indexes.iter().try_for_each(|index| items.index(index))?;
+    encoder.write_length(tag::END)
+}
+
+struct Items<'e, W>(&'e mut RdbEncoder<W>);
+
+fn bits<const N: usize>(choices: [(bool, u64); N]) -> u64 {
+    choices.into_iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, bit)| all | bit)
+}
+
+fn is_text(field: &Field) -> bool {
+    matches!(field.kind, FieldKind::Text(_))
+}
+
+fn flags_of(definition: &Definition) -> u64 {
+    let (has_hint, fields) = (|hint: &str| definition.hints.contains(hint), &definition.fields);
+    let has_many = fields.iter().filter(|field| is_text(field)).count() > FEW_TEXT_FIELDS_MAX;
+    bits([
+        (definition.has_positions, index_flag::POSITIONS),
+        (definition.has_positions && !has_hint("NOHL"), index_flag::BYTE_OFFSETS),
+        (definition.tells_fields_apart, index_flag::FIELD_SETS),
+        (definition.stop_words.is_some(), index_flag::STOP_WORDS),
+        (!has_hint("NOFREQS"), index_flag::FREQUENCIES),
+        (has_hint("MAXTEXTFIELDS") || has_many && definition.tells_fields_apart, index_flag::MANY_TEXT_FIELDS),
+        (has_hint("SKIPINITIALSCAN"), index_flag::SKIPS_SCAN),
+        (fields.iter().any(|field| field.name != field.identifier), index_flag::FIELD_ALIAS),
+        (fields.iter().any(|field| is_text(field) && field.has_suffix_hint), index_flag::SUFFIXES),
+    ])
+}
+
+impl<W: Write> Items<'_, W> {
+    fn unsigned(&mut self, number: u64) -> io::Result<()> {
+        self.0.write_length(tag::UNSIGNED).and_then(|()| self.0.write_length(number))
+    }
+
+    fn double(&mut self, number: f64) -> io::Result<()> {
+        self.0.write_length(tag::DOUBLE).and_then(|()| self.0.out.write_all(&number.to_le_bytes()))
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_length(tag::STRING).and_then(|()| self.0.write_string(bytes))
+    }
+
+    fn text(&mut self, text: &[u8]) -> io::Result<()> {
+        self.bytes(&[text, &[0]].concat())
+    }
+
+    fn optional_text(&mut self, text: Option<&[u8]>) -> io::Result<()> {
+        self.unsigned(text.is_some().into())?;
+        text.map_or(Ok(()), |text| self.text(text))
+    }
+
+    fn index(&mut self, NamedDefinition { name, aliases, definition }: &NamedDefinition) -> io::Result<()> {
+        self.text(name)?;
+        self.unsigned(flags_of(definition))?;
+        self.unsigned(definition.fields.len() as u64)?;
+        (0..definition.fields.len()).try_for_each(|at| self.field(&definition.fields[at], &definition.fields[..at]))?;
+        self.rule(definition)?;
+        if let Some(words) = &definition.stop_words {
+            self.unsigned(words.len() as u64)?;
+            words.iter().try_for_each(|word| self.bytes(word))?;
+        }
+        self.unsigned(NO_TIMEOUT)?;
+        self.unsigned(aliases.len() as u64)?;
+        aliases.iter().try_for_each(|alias| self.text(alias))
+    }
+
+    fn field(&mut self, field: &Field, earlier: &[Field]) -> io::Result<()> {
+        let count = |counts: fn(&Field) -> bool| earlier.iter().filter(|field| counts(field)).count() as u64;
+        let is_sortable = |field: &Field| field.sorting != Sorting::None;
+        self.text(&field.name)?;
+        self.optional_text(Some(&field.identifier[..]).filter(|path| *path != field.name))?;
+        self.unsigned(match field.kind {
+            FieldKind::Text(_) => field_type::TEXT,
+            FieldKind::Tag(_) => field_type::TAG,
+            FieldKind::Numeric => field_type::NUMERIC,
+            FieldKind::Geo => field_type::GEO,
+        })?;
+        self.unsigned(bits([
+            (is_sortable(field), field_option::SORTABLE),
+            (field.sorting == Sorting::Unchanged, field_option::UNF),
+            (matches!(&field.kind, FieldKind::Text(options) if !options.stems), field_option::NO_STEM),
+            (!field.is_indexed, field_option::NO_INDEX),
+            (field.has_suffix_hint, field_option::SUFFIXES),
+            (field.indexes_empty, field_option::EMPTY),
+            (field.indexes_missing, field_option::MISSING),
+        ]))?;
+        // Redis writes a signed number with the tag of an unsigned one.
+        self.unsigned(if is_sortable(field) { count(is_sortable) } else { u64::MAX })?;
+        match &field.kind {
+            FieldKind::Text(options) => {
+                let number = count(|field| is_text(field) && field.is_indexed);
+                self.unsigned(if field.is_indexed { number } else { u16::MAX.into() })?;
+                self.double(options.weight)
+            }
+            FieldKind::Tag(options) => {
+                self.unsigned(tag_flag::DEFAULT | bits([(options.is_case_sensitive, tag_flag::CASE_SENSITIVE)]))?;
+                self.bytes(&[options.separator.unwrap_or(0)])
+            }
+            FieldKind::Numeric | FieldKind::Geo => Ok(()),
+        }
+    }
+
+    fn rule(&mut self, definition: &Definition) -> io::Result<()> {
+        self.text(definition.key_type.name().as_bytes())?;
+        self.unsigned(definition.prefixes.len() as u64)?;
+        definition.prefixes.iter().try_for_each(|prefix| self.text(prefix))?;
+        self.optional_text(definition.filter.as_ref().map(|filter| filter.text()))?;
+        for field in [&definition.language_field, &definition.score_field, &definition.payload_field] {
+            self.optional_text(field.as_deref())?;
+        }
+        self.double(definition.score.into())?;
+        let language = LANGUAGES.split(' ').position(|name| name == definition.language.name());
+        self.unsigned(language.expect("Redis has each language of Cairn") as u64)
+    }
+}

@@ -1,0 +1,60 @@
+//! Tells the indexes which keys of database 0 have changed. Each change of a key passes through [`DbMut`](super::DbMut),
+//! and each change of a whole database through `slot_changes.rs`. Both note it in the guard of the slot. The guard
+//! reports its notes before it unlocks the slot.
+
+use smallvec::SmallVec;
+
+use super::{DbIndex, DbRef, SlotGuard};
+use crate::base::hash::KeyHasher;
+use crate::base::key_slot::SlotId;
+
+pub const INDEXED_DB: DbIndex = 0;
+
+pub trait KeyIndexer: Send + Sync {
+    /// Returns false if no index can have this key.
+    fn covers(&self, key: &[u8]) -> bool;
+    /// Gets the changes of a slot while it is still locked. It must not panic.
+    fn update(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, changes: &ChangedKeys);
+}
+
+/// The changes of one slot since it was locked.
+#[derive(Default)]
+pub struct ChangedKeys {
+    bytes: SmallVec<[u8; 64]>,
+    ends: SmallVec<[usize; 2]>,
+    /// True if any key may have changed.
+    pub is_whole_slot: bool,
+}
+
+impl ChangedKeys {
+    /// A key can come more than once.
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        let start = |index: usize| index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        (0..self.ends.len()).map(move |index| &self.bytes[start(index)..self.ends[index]])
+    }
+
+    pub(super) fn add(&mut self, key: &[u8]) {
+        if self.keys().next_back() != Some(key) {
+            self.bytes.extend_from_slice(key);
+            self.ends.push(self.bytes.len());
+        }
+    }
+}
+
+impl SlotGuard<'_> {
+    /// Marks the whole slot as changed. Call it before a database is taken, and after one is stored.
+    pub(super) fn note_replaced_db(&mut self, index: DbIndex) {
+        if index == INDEXED_DB && self.keyspace.is_indexed() && !self.db_or_empty(index).is_empty() {
+            self.changed_keys.get_or_insert_default().is_whole_slot = true;
+        }
+    }
+
+    /// Reports the changes so far. Dropping the guard does this, too.
+    #[cold]
+    pub fn update_indexes(&mut self) {
+        let (Some(mut changes), Some(indexer)) = (self.changed_keys.take(), self.keyspace.indexer()) else { return };
+        // After a panic, the entries may be damaged.
+        changes.is_whole_slot |= std::thread::panicking();
+        indexer.update(self.keyspace.id_of(self.slot), self.db_or_empty(INDEXED_DB), self.keyspace.hasher(), &changes);
+    }
+}

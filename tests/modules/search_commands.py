@@ -1,0 +1,140 @@
+#!/usr/bin/env python3
+"""Compares the replies of FT.SEARCH and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
+
+    tests/modules/search_commands.py SERVER MODULES        MODULES is a folder with rejson.so and redisearch.so
+
+`search_hits.py` compares the query language and the scores.
+"""
+
+import shlex
+import shutil
+import sys
+
+from servers import Client, Server, redis_with_search, wait_until
+
+DATA = """
+FT.CREATE gone SCHEMA a TEXT
+FT.CREATE h PREFIX 2 d: e: PAYLOAD_FIELD p SCORE_FIELD sc NOHL STOPWORDS 1 red SCHEMA t TEXT WEIGHT 2 WITHSUFFIXTRIE \
+  SORTABLE n NUMERIC SORTABLE u TEXT NOSTEM NOINDEX SORTABLE g AS tag TAG SEPARATOR ; CASESENSITIVE INDEXMISSING
+FT.ALTER h SCHEMA ADD l GEO body TEXT INDEXEMPTY
+FT.CREATE j ON JSON FILTER @n>0 LANGUAGE german SCORE 0.5 NOFREQS SCHEMA $.n AS n NUMERIC $.t[*] AS t TAG \
+  $.s AS s TEXT SORTABLE
+FT.ALIASADD a j
+FT.ALIASADD b j
+FT.ALIASUPDATE a h
+FT.ALIASDEL b
+HSET d:1 t 'Hello World' other x n 1.50 g A;b p pay sc 0.25 l 1,2 body 'running dogs'
+HSET d:2 t 'hello red' n 7 g B u zed
+HSET e:3 t Zed n -3
+JSON.SET j1 $ '{"n":1.5,"t":["a","b"],"s":"Häuser","o":{"x":true},"b":true,"z":null}'
+JSON.SET j2 $ '{"n":2,"t":["b"],"s":"Boot"}'
+JSON.SET j3 $ '{"n":0}'
+FT.DROPINDEX gone
+"""
+QUERIES = """
+h * SORTBY n WITHSORTKEYS WITHPAYLOADS
+h hello SORTBY t DESC WITHSORTKEYS
+a * SORTBY n DESC LIMIT 1 1 RETURN 9 t n AS x other nope tag g p
+h * SORTBY tag WITHSORTKEYS RETURN 1 n
+h * SORTBY u WITHSORTKEYS NOCONTENT LIMIT 0 1
+h @body:run
+h '@t:*orl* | @tag:{B}' SORTBY n NOCONTENT DIALECT 2
+h ismissing(@tag) DIALECT 2
+h * FILTER n 0 (7 GEOFILTER l 1 2 5 km RETURN 0
+h * INKEYS 2 d:2 none WITHSCORES SCORER DOCSCORE
+h '@n:[$a $b]' PARAMS 4 a 0 b 2 DIALECT 2 RETURN 1 nope
+h hello INFIELDS 1 body
+h * LIMIT 0 0
+h * LIMIT 5 5
+j haus
+j @t:{b} SORTBY s
+j * SORTBY n DESC RETURN 7 n t s $.o $.b $.z $.t
+j * SORTBY n RETURN 7 n t s $.o $.b $.z $..x DIALECT 3
+j @t:{a} DIALECT 4
+"""
+
+
+def fill(client):
+    for line in DATA.strip().splitlines():
+        client(*shlex.split(line))
+
+
+def replies(server):
+    """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
+    found = {}
+    for name in "hj":
+        wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
+    for protocol in (2, 3):
+        client = Client(server.port, protocol)
+        for query in QUERIES.strip().splitlines():
+            found[protocol, query] = client.raw("FT.SEARCH", *shlex.split(query))
+        for name in "hj":
+            info = client.raw("FT.INFO", name)
+            found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]
+    found["list"] = sorted(server.client.raw("FT._LIST").split())
+    return found
+
+
+def assert_same(what, expected, server):
+    found = replies(server)
+    different = [f"{key}\n  {expected[key]}\n  {found[key]}" for key in expected if found[key] != expected[key]]
+    assert not different, "\n".join([what, *different])
+    assert "CRITICAL" not in server.log(), server.log()
+    print(f"ok  {what}", flush=True)
+
+
+def follow(replica, primary):
+    replica.client("REPLICAOF", "127.0.0.1", primary.port)
+    wait_until("the link is up", lambda: replica.client.info("master_link_status") == "up")
+
+
+def flush_other_database(primary):
+    client = Client(primary.port)
+    client("SELECT", 1)
+    client("FLUSHDB")
+    assert client("WAIT", 2, 0) == b"2"
+
+
+def move(what, start_source, start_target):
+    with start_source() as source, start_target() as early, start_target() as late:
+        follow(early, source)
+        fill(source.client)
+        expected = replies(source)
+        assert source.client("WAIT", 1, 0) == b"1"
+        assert_same(f"{what}: stream", expected, early)
+        follow(late, source)
+        assert_same(f"{what}: full sync", expected, late)
+        source.client("SAVE")
+        with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
+            assert_same(f"{what}: snapshot", expected, target)
+        if (files := source.folder / "appendonlydir").exists():
+            with start_target(prepare=lambda folder: shutil.copytree(files, folder / files.name)) as target:
+                assert_same(f"{what}: append-only files", expected, target)
+        # Redis drops its indexes here, and Cairn keeps them. Each replica must do the same as its primary.
+        if "Cairn to" in what:
+            flush_other_database(source)
+            assert_same(f"{what}: flush of another database", expected, early)
+        source.client("FT.DROPINDEX", "h", "DD")
+        assert source.client("WAIT", 2, 0) == b"2"
+        assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")
+        flush_other_database(source)
+        assert early.client.raw("FT._LIST") == source.client.raw("FT._LIST")
+
+
+def main():
+    binary, modules = sys.argv[1:]
+    no_delay = ("--repl-diskless-sync-delay", 0)
+
+    def cairn(**options):
+        return Server(binary, *no_delay, **options)
+
+    def redis(**options):
+        return redis_with_search(modules, *no_delay, **options)
+
+    move("Redis to Cairn", lambda: redis_with_search(modules, *no_delay, "--appendonly", "yes"), cairn)
+    move("Cairn to Redis", cairn, redis)
+    print("2 passed, 0 failed")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,159 @@
+//! Indexes in a running server: their stored forms, replicas, backups, and queries beside writes. `tests/modules/` has
+//! the comparisons that need RediSearch.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::replication::wait_for_link;
+use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, wait_until};
+use crate::tool::{Directory, cairn};
+
+/// The data of `tests/fixtures/make-search`.
+const SAMPLE: &str = r#"
+    FT.CREATE products PREFIX 1 p: STOPWORDS 1 der SCHEMA name AS title TEXT WEIGHT 2 price NUMERIC SORTABLE
+    FT.ALTER products SCHEMA ADD tags TAG SEPARATOR ;
+    FT.ALIASADD shop products
+    FT.CREATE users ON JSON FILTER @age>17 SCHEMA $.age AS age NUMERIC $.place AS place GEO
+    HSET p:1 name "the red shoes" price 30 tags "a,b;sale"
+    HSET p:2 name "a red shoe" price 20
+    JSON.SET u:1 $ "{\"age\":30,\"place\":\"-9.1,38.7\"}"
+    JSON.SET u:2 $ "{\"age\":7,\"place\":\"-9.1,38.7\"}"
+"#;
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
+}
+
+fn assert_has_sample(server: &Server) {
+    let conversation = r#"
+        FT._LIST                                              => [+products +users]
+        FT.SEARCH shop "@title:shoe" SORTBY price RETURN 1 price => [:2 "p:2" ["price" "20"] "p:1" ["price" "30"]]
+        FT.SEARCH products "the @tags:{sale}" NOCONTENT       => [:1 "p:1"]
+        FT.SEARCH users "@place:[-9 38.7 20 km]" NOCONTENT    => [:1 "u:1"]
+    "#;
+    check(&mut server.client(), conversation);
+}
+
+#[test]
+fn the_stored_forms_of_definitions_are_read() {
+    let snapshot = DataDirectory::new();
+    fs::copy(fixture("search-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
+    assert_has_sample(&Server::start_on(&snapshot, &[]));
+    let directory = Directory::new();
+    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+    for file in fs::read_dir(fixture("search-v1/cairn-log")).unwrap().map(|entry| entry.unwrap()) {
+        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+    }
+    assert_has_sample(&directory.serve("data", &[]));
+    fs::create_dir(directory.path("exported")).unwrap();
+    let export = ["export", &directory.text("data"), "--rdb", &directory.text("exported/dump.rdb")];
+    cairn(&[&export[..], &["--for", "redis7"]].concat()).expect(2, "the index \"products\" needs RediSearch");
+    cairn(&[&export[..], &["--for", "redis8"]].concat()).expect(0, "has 4 keys");
+    assert_has_sample(&directory.serve("exported", &[]));
+}
+
+#[test]
+fn definitions_survive_a_kill_and_reach_replicas_and_backups() {
+    let (data, directory) = (DataDirectory::new(), Directory::new());
+    let mut primary = Server::start_on(&data, &["--repl-diskless-sync-delay", "0"]);
+    let follow = ["--replicaof", &format!("127.0.0.1 {}", primary.port())];
+    let early = Server::start_with(&follow);
+    wait_for_link(&mut early.client());
+    check(
+        &mut primary.client(),
+        &format!("FT.CREATE gone SCHEMA a TAG\n{SAMPLE}\nFT.DROPINDEX gone\nSELECT 1\nFLUSHDB\nWAIT 1 0 => :1"),
+    );
+    assert_has_sample(&early);
+    let late = Server::start();
+    check(&mut late.client(), &format!("FT.CREATE own SCHEMA a TAG\nREPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for_link(&mut late.client());
+    assert_has_sample(&late);
+
+    let (target, address) = (Server::start(), |server: &Server| format!("127.0.0.1:{}", server.port()));
+    cairn(&["backup", &directory.text("backup"), "--server", &address(&primary)]).expect(0, "4 keys");
+    cairn(&["restore", &directory.text("backup"), "--server", &address(&target)]).expect(0, "Restored 4 keys");
+    assert_has_sample(&target);
+    primary.kill();
+    assert_has_sample(&Server::start_on(&data, &[]));
+}
+
+#[test]
+fn a_replica_without_indexes_is_protected() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let follow = ["--replicaof", &format!("127.0.0.1 {}", primary.port())];
+    let (mut replica, mut client) = (Server::start_redis(&follow), primary.client());
+    wait_for_link(&mut replica.client());
+    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nFT.CREATE i SCHEMA a TAG => contains \"cannot hold indexes\"");
+    replica.kill();
+    client.wait_for("FT.CREATE i SCHEMA a TAG", &Reply::ok());
+    let _replica = Server::start_redis(&follow);
+    wait_until("the sync is refused", || {
+        client.run("INFO replication").text().contains("refused_replica_lacks:search")
+    });
+}
+
+#[test]
+fn expired_keys_and_fields_do_not_count_before_their_removal() {
+    let server = Server::start();
+    let mut client = server.client();
+    let conversation = "DEBUG SET-ACTIVE-EXPIRE 0\nFT.CREATE i SCHEMA g TAG
+        HSET a g x\nHSET b g x other 1\nHSET c other 1\nHSET d g x\nFT.SEARCH i * LIMIT 0 0 => [:4]
+        PEXPIRE a 5\nHPEXPIRE b 5 FIELDS 1 g\nHPEXPIRE c 5 FIELDS 1 other";
+    check(&mut client, conversation);
+    wait_until("only two keys count", || client.run("FT.SEARCH i * LIMIT 0 0").items() == [Reply::Integer(2)]);
+    check(&mut client, "FT.SEARCH i @g:{x} NOCONTENT => [:1 \"d\"]\nDBSIZE => :4");
+}
+
+fn fill(client: &mut Client, count: usize) {
+    let script = "for n = 1, ARGV[1] do redis.call('HSET', 'k' .. n, 'n', n, 'color', 'red', 'kept', 'yes') end";
+    client.command(&["EVAL", script, "0", &count.to_string()]);
+}
+
+/// In a transaction, the worker writes each reply itself.
+#[test]
+fn a_query_waits_for_a_new_index_and_has_the_same_reply_from_the_pool() {
+    let server = Server::start();
+    let mut client = server.client();
+    fill(&mut client, 5000);
+    check(&mut client, "FT.CREATE i SCHEMA n NUMERIC color TAG\nFT.SEARCH i @color:{red} LIMIT 0 0 => [:5000]");
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        client.hello(protocol);
+        for field in ["n", "color"] {
+            let words = ["FT.SEARCH", "i", "*", "SORTBY", field, "DESC", "WITHSORTKEYS", "LIMIT", "5", "4000"];
+            let from_pool = client.command_bytes(&words);
+            client.run("MULTI");
+            client.command(&words);
+            assert!(client.command_bytes(&["EXEC"]) == [b"*1\r\n", &from_pool[..]].concat(), "{field}");
+        }
+    }
+}
+
+#[test]
+fn under_writes_each_key_counts_once_and_each_hit_matches() {
+    let server = Server::start();
+    let (mut client, is_done) = (server.client(), AtomicBool::new(false));
+    fill(&mut client, 300);
+    check(&mut client, "FT.CREATE i SCHEMA n NUMERIC color TAG kept TAG");
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut writer = server.client();
+            let rounds = (0..1_000_000).take_while(|_| !is_done.load(Ordering::Relaxed));
+            rounds.for_each(|round| {
+                _ = writer.run(&format!("HSET k{} color {}", round % 99 + 1, ["red", "blue"][round % 2]))
+            });
+        });
+        for round in 0..100 {
+            check(
+                &mut client,
+                &format!("HSET own kept {round}\nFT.SEARCH i @kept:{{{round}}} NOCONTENT => [:1 \"own\"]"),
+            );
+            check(&mut client, "FT.SEARCH i @kept:{yes} LIMIT 0 0 => [:300]");
+            let page = client.run("FT.SEARCH i @color:{red} SORTBY n RETURN 1 color LIMIT 0 150");
+            let hits = page.items()[1..].chunks(2);
+            assert!(hits.len() == 150 && hits.clone().all(|hit| hit[1].items()[1].text() == "red"), "{page:?}");
+        }
+        is_done.store(true, Ordering::Relaxed);
+        writer.join().unwrap();
+    });
+}
