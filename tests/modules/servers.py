@@ -106,7 +106,8 @@ def redis_with_json(modules, *options, prepare=None):
 
 
 def redis_with_search(modules, *options, prepare=None):
-    return redis_with_json(modules, "--loadmodule", Path(modules).resolve() / "redisearch.so", *options, prepare=prepare)
+    module = Path(modules).resolve() / "redisearch.so"
+    return redis_with_json(modules, "--loadmodule", module, *options, prepare=prepare)
 
 
 def redis_stack(modules, *options, prepare=None):

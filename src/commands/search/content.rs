@@ -10,6 +10,8 @@ use crate::store::hash::HashRef;
 use crate::store::{EntryRef, ValueType};
 use crate::types::json::root_of;
 
+pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
+
 /// The value of a key, for as long as its slot is locked. A document can also be a copy.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
@@ -80,18 +82,22 @@ pub(super) fn write_fields(
     request: &Request<'_>,
 ) {
     let (start, mut count) = (reply.len(), 0);
-    let mut add = |name: &[u8], value: Option<&[u8]>| {
+    let mut add = |reply: &mut ReplyWriter<'_>, name: &[u8], value: Option<&[u8]>| {
         reply.bulk(name);
         reply.bulk_or_null(value);
         count += 1;
     };
     match &request.content {
         Content::Nothing => {}
-        Content::Whole => add_whole(source, definition, request, &mut add),
+        Content::Whole => add_whole(source, definition, request, &mut |name, value| add(reply, name, value)),
         Content::Fields(fields) => {
             for Returned { source: name, name: shown_name } in fields {
+                // A request can name a large value many times. The caller refuses this reply.
+                if reply.len() > REPLY_BYTES_MAX {
+                    break;
+                }
                 let value = returned_value(source, definition, name, request.returns_arrays);
-                value.inspect(|value| add(shown_name, value.as_deref()));
+                value.inspect(|value| add(reply, shown_name, value.as_deref()));
             }
         }
     }

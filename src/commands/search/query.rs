@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cairn_search::{FieldKind, Hit, Order, Query, QueryError, SearchOptions, Snapshot, SortValue, Sorting};
 
-use super::content::{Source, write_fields};
+use super::content::{REPLY_BYTES_MAX, Source, write_fields};
 use super::matches::{self, Stop};
 use super::request::{Content, Request};
 use super::{find_live, require_indexed_keys};
@@ -29,7 +29,6 @@ use crate::store::{DbRef, EntryRef};
 /// Parsing, copying and inverting cannot stop in the middle.
 const WORKER_NANOS_MAX: u64 = 500_000;
 const WORKER_BYTES_MAX: usize = 32 << 10;
-const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// FT.SEARCH index query [option ...]
 pub fn search(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
