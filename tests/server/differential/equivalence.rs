@@ -137,9 +137,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
             let shared: Vec<Reply> = ours.iter().filter(|name| name.bytes() != b"script|show").cloned().collect();
             same_members(&shared, theirs)
         }
-        // The oracle runs without the module for JSON.
+        // The oracle runs without the modules for JSON and search.
         (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
-            same_members(ours, &[&theirs[..], &[Reply::bulk("json")]].concat())
+            same_members(ours, &[&theirs[..], &[Reply::bulk("json"), Reply::bulk("search")]].concat())
         }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
@@ -155,6 +155,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // The order of libraries and functions is that of a hash table.
         (b"FUNCTION", Reply::Array(_), Reply::Array(_)) => deeply_sorted(tested) == deeply_sorted(oracle),
         (b"FUNCTION", Reply::Bulk(ours), Reply::Bulk(theirs)) => subcommand == b"DUMP" && ours.len() == theirs.len(),
+        // The oracle copies a carriage return of an argument into its error. Cairn writes a space.
+        (b"FUNCTION", Reply::Error(ours), Reply::Error(theirs)) if theirs.contains(&b'\r') => {
+            theirs.iter().map(|byte| if *byte == b'\r' { &b' ' } else { byte }).eq(ours)
+        }
         // In a transaction, the oracle returns another error if there are replies before this one.
         (b"SCRIPT", Reply::Error(_), Reply::Error(theirs)) if subcommand == b"DEBUG" => {
             theirs.ends_with(b"must be called outside a pipeline")
