@@ -75,6 +75,7 @@ pub fn new_cluster(nodes: u16) -> LocalCluster {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
     let cluster = new_cluster(6);
     let started = cluster.up(&[]);
@@ -322,6 +323,7 @@ fn finish_moves_keeps_the_values_that_clients_see() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_damaged_slot_is_reported_and_does_not_move() {
     let mut nodes = start_cluster("cc", 2);
     check(&mut nodes[0].server.client(), "SET bar \"a unique value\"\nSET hello 1");
