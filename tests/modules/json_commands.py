@@ -85,13 +85,14 @@ def command(random, protocol, has_long_values):
         return ["JSON.SET", key, "$", damaged(random, text(random))]
     if key == "{k}1" and random.random() < 0.03:
         return ["JSON.GET", key, damaged(random, where)]
+    below = ("$" if where == "." else where) + step(random)
     formats = [["FORMAT", random.choice(["EXPAND", "EXPAND1"])]] if protocol == 3 else []
     name, *arguments = random.choice([
         ["SET", "$", json.dumps({name: value(random) for name in NAMES})],
         ["SET", where, new, *random.choice([[], [], ["NX"], ["XX"]])],
         ["MERGE", where, new],
         ["MSET", where, new, "{k}3", "$", text(random)],
-        ["MSET", where, new, key, random.choice([where, where + step(random), path(random)]), text(random, 1)],
+        ["MSET", where, new, key, random.choice([where, below, path(random)]), text(random, 1)],
         ["GET", *random.choice([[], ["INDENT", "\t", "NEWLINE", "\n", "SPACE", " "], *formats]), where],
         ["MGET", "{k}2", "{k}missing", where],
         [random.choice(["TYPE", "STRLEN", "OBJLEN", "OBJKEYS", "ARRLEN", "RESP"]), where],

@@ -19,6 +19,7 @@ DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
 DELETES = ("JSON.DEL", "JSON.FORGET")
 ARRAY_OF_NUMBERS = re.compile(rb"\[-?\d[\d.,e+-]*\]")
+NOT_A_NUMBER_ERRORS = (b"-ERR numeric overflow\r\n", b"-ERR result is not a number\r\n")
 MARK = "selected"
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
@@ -65,6 +66,7 @@ def is_known_difference(redis, command, replies, documents):
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
     is_double_delete = name in DELETES and arguments[0].count("..") > 1 and before != b"$-1\r\n"
+    has_long_float = name == "JSON.SET" and re.search(r"\d\.\d{16}", arguments[1])
     has_huge_integer = json_commands.has_huge_integer(command)
     return (
         # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
@@ -74,6 +76,10 @@ def is_known_difference(redis, command, replies, documents):
         # Redis finds no element of an array of numbers equal to the value of another path.
         or (re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments)) and ARRAY_OF_NUMBERS.search(before))
         or (found == expected and has_huge_integer and differ_only_in_huge_numbers(of_redis, of_cairn))
+        # Redis can miss the last digit of a long float. Python reads it exactly.
+        or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
+        # Inside an array of numbers, Redis has another error for a result that is not a number.
+        or (replies == NOT_A_NUMBER_ERRORS and of_redis == of_cairn == before and ARRAY_OF_NUMBERS.search(before))
         # If a call has two faults, the servers can report different ones.
         or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
         # Redis counts a cleared value twice, and replies for another one of several arrays.
