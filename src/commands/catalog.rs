@@ -22,7 +22,7 @@ pub(super) fn change_catalog<R>(
     Ok(result)
 }
 
-/// Like [`change_catalog`], for the definitions of indexes. New indexes begin to fill.
+/// Like [`change_catalog`], for the definitions of indexes. Also starts to build the new indexes.
 pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Catalog)) -> CommandResult {
     change_catalog(cx, |store| {
         store.update(|catalog| {

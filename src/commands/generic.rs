@@ -299,7 +299,8 @@ fn flush_databases(
     let prepared = cx.engine().administer_cluster(ClusterState::prepare_flush).unwrap_or(Ok(()));
     prepared.map_err(|reason| ReplyError::Text(format!("ERR {reason}").into()))?;
     reserve_for_flush(cx, SlotId::all(), databases.clone())?;
-    // Redis drops its indexes at the flush of any database. So does Cairn, if its primary or a file has the flush.
+    // Redis drops its indexes at the flush of any database. Cairn does the same if the flush comes from its
+    // primary or from an imported file.
     let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
     if !keeps_indexes && cx.engine().catalog.current().indexes().len() > 0 {
         change_indexes(cx, Catalog::clear_indexes)?;

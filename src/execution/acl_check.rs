@@ -195,7 +195,7 @@ pub fn may_read_all_keys(session: &Session, command: &Command, args: &[&[u8]]) -
     })
 }
 
-/// The keys that a call may use, if it finds them by itself.
+/// The keys that the user may access in a command that finds its keys itself, such as FT.SEARCH.
 pub struct AllowedKeys(Vec<Selector>);
 
 impl AllowedKeys {

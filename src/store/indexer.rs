@@ -13,7 +13,7 @@ pub const INDEXED_DB: DbIndex = 0;
 pub trait KeyIndexer: Send + Sync {
     /// Returns false if no index can have this key.
     fn covers(&self, key: &[u8]) -> bool;
-    /// Gets the changes of a slot while it is still locked. It must not panic.
+    /// Updates the indexes with the changed keys of a slot. The slot is still locked, so this must not panic.
     fn update(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, changes: &ChangedKeys);
 }
 
@@ -27,7 +27,7 @@ pub struct ChangedKeys {
 }
 
 impl ChangedKeys {
-    /// A key can come more than once.
+    /// The same key can appear more than once.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         let start = |index: usize| index.checked_sub(1).map_or(0, |before| self.ends[before]);
         (0..self.ends.len()).map(move |index| &self.bytes[start(index)..self.ends[index]])

@@ -108,7 +108,7 @@ impl Targets<usize> {
 }
 
 /// Returns true if a write with this path changes the same values of this document in [`Dialect::Redis7`] as in Redis
-/// 8. Also returns false if the search exceeds a limit.
+/// 8. If the path exceeds a limit, returns true, because the write then fails anyway.
 pub fn is_same_in_redis_7(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> bool {
     let limits = Limits { dialect: Dialect::Redis7, ..*limits };
     !path.has_backslash && !matches!(Targets::find(root, path, &limits, |_| Some(())), Err(Error::OtherMeaning))
@@ -249,17 +249,17 @@ impl<'a> Assignment<'a> {
 /// The result of [`set_all`].
 pub struct Combined {
     pub document: OwnedDocument,
-    /// The number of triples that have set a value.
+    /// The number of writes that have set at least one value.
     pub applied_count: usize,
-    /// True if an earlier triple has taken away a place of a later one.
+    /// True if a write was skipped at some target, because an earlier write has changed the document.
     pub has_lost_place: bool,
 }
 
-/// Applies several triples of JSON.MSET to a copy. As in Redis, each path is resolved in the old document.
+/// Applies several writes of JSON.MSET to a copy. As in Redis, each path selects its targets in the old document.
 pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<Combined, Error> {
     let (mut document, mut applied_count, mut has_lost_place) = (OwnedDocument::new(old), 0, false);
     for (path, new) in writes {
-        // An earlier triple can turn the parent of a new member into an object.
+        // An earlier write can turn the parent of a new member into an object.
         let in_any_parent = || {
             let new_name = Some(path.last_name().filter(|_| path.is_static())?);
             let (_, parent) = path.parent(old)?;
@@ -276,7 +276,7 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
             return Err(Error::TooLarge);
         }
     }
-    // Valkey resolves each path after the earlier triples.
+    // Valkey selects the targets of each path after the earlier writes.
     if limits.dialect.can_be_valkey() {
         let mut other = OwnedDocument::new(old);
         for (path, new) in writes {
@@ -441,7 +441,7 @@ pub fn calculate<E: From<Error>>(
     limits: &Limits,
 ) -> Result<Results<Number>, E> {
     let mut targets = Targets::find(document.root(), path, limits, |value| value.as_number())?;
-    // The other dialects go on after an overflow, each in its own way.
+    // The other servers accept an overflow, and their results differ.
     let apply = |number: Number, operand| {
         let is_own = limits.dialect == Dialect::Redis8;
         number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning })

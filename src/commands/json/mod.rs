@@ -71,7 +71,7 @@ fn parse_path<'p>(cx: &Cx<'_>, text: Option<&&'p [u8]>) -> Result<Path<'p>, Repl
 fn parse_write_path<'p>(cx: &mut Cx<'_>, key: &[u8], text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
     let path = parse_path(cx, text)?;
     if path.can_differ_in_redis_7() {
-        // Without such a replica, skip the check and assume that the write differs.
+        // If no replica has Redis Stack, skip the check and assume that the write differs.
         let (limits, is_checked) = (limits(cx), cx.engine().is_avoided(Feature::JsonPaths));
         let is_same = is_checked && {
             let entry = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?;
@@ -84,7 +84,8 @@ fn parse_write_path<'p>(cx: &mut Cx<'_>, key: &[u8], text: Option<&&'p [u8]>) ->
     Ok(path)
 }
 
-/// Must be called if Redis Stack can run the effect of a write, but not its command. A replica passes on the command.
+/// Call this if Redis Stack can run the effect of a write, but not the original command. As a replica, Cairn sends the
+/// original command to its own replicas.
 fn note_relayed_command(cx: &Cx<'_>) {
     if cx.session.relay_buffer.is_some() {
         cx.engine().on_newer_write(Feature::JsonPaths);

@@ -150,7 +150,7 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     by_key.retain(|triples| triples.iter().any(|triple| triple.has_place));
     let all_combined: Vec<_> = by_key.iter().map(|triples| combine(cx, triples)).collect::<Result<_, _>>()?;
-    // Redis Stack can crash at a place that is gone.
+    // Redis Stack can crash if an earlier write has replaced the parent of a later target.
     if all_combined.iter().flatten().any(|combined| combined.has_lost_place) {
         cx.engine().begin_newer_write(Feature::JsonPaths, cx.session)?;
     }

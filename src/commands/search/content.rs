@@ -12,7 +12,7 @@ use crate::types::json::root_of;
 
 pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
 
-/// The value of a key, for as long as its slot is locked. A document can also be a copy.
+/// The value of a key in a locked slot, or a copy of a JSON document.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
     Hash { hash: HashRef<'a>, now_ms: u64 },
@@ -130,7 +130,7 @@ fn add_whole(
     }
 }
 
-/// The fields with the language, the score and the payload of a hash are no part of its content.
+/// The fields with the language, the score and the payload of a hash are left out of the reply.
 fn is_hidden(definition: &Definition, name: &[u8]) -> bool {
     let special = [&definition.language_field, &definition.score_field, &definition.payload_field];
     special.into_iter().flatten().any(|special| special == name)

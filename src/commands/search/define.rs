@@ -20,10 +20,10 @@ use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree;
 use crate::types::features::Feature;
 
-/// Each write of a key tests the prefixes of all indexes, and each change of a definition writes them all.
+/// Each write of a key tests the prefixes of all indexes, and each change of a definition saves all definitions.
 const INDEXES_MAX: usize = 10_000;
 
-/// What a command does if its change is already there.
+/// What a command does if it has nothing to change, for example because the index already exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IfDone {
     Fail,

@@ -139,14 +139,14 @@ fn write_field(reply: &mut ReplyWriter<'_>, field: &Field) {
 }
 
 fn write_state(map: &mut Map<'_, '_>, live: &LiveIndex, allowed: Option<&AllowedKeys>) {
-    // The progress comes first. So a client that sees 1 also sees all documents.
+    // Read the progress before the counts. Then a progress of 1 means that the counts include all documents.
     let (progress, statistics, failures) = (live.progress(), live.statistics(), live.failures());
     map.entry("num_docs").unsigned(statistics.documents as u64);
     map.entry("total_index_memory_sz_mb").double(statistics.memory_bytes as f64 / BYTES_PER_MB);
     map.entry("hash_indexing_failures").unsigned(failures.count);
     map.entry("indexing").integer((progress < 1.0).into());
     map.entry("percent_indexed").double(progress);
-    // The reason has a part of the value.
+    // The error quotes a part of the value, so only users who may read the key get it.
     let last = failures.last.filter(|(key, _)| allowed.is_none_or(|allowed| allowed.contains(key, READ)));
     Map::write(map.entry("Index Errors"), |map| {
         map.entry("indexing failures").unsigned(failures.count);

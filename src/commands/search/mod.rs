@@ -1,6 +1,6 @@
 //! Handlers of the commands for indexes. The catalog has the definitions, and `engine/search/` the indexes.
 //!
-//! Errors have the texts of Redis Stack, which have no code, because client libraries compare them.
+//! Client libraries compare the texts of errors. So errors have the texts of Redis Stack, without a code such as ERR.
 
 mod content;
 mod define;
@@ -48,7 +48,7 @@ fn find_live(engine: &Engine, name: &[u8]) -> Result<Arc<LiveIndex>, ReplyError>
     engine.indexes.find(name).or_else(by_alias).ok_or(NO_INDEX)
 }
 
-/// Fails unless the client sees all keys that an index can have.
+/// Fails in cluster mode, and if the client has selected another database than 0.
 fn require_indexed_keys(cx: &Cx<'_>) -> CommandResult {
     if cx.config().cluster_enabled {
         Err(IN_CLUSTER)

@@ -69,7 +69,7 @@ fn into_error(stop: Stop) -> ReplyError {
     }
 }
 
-/// What a query needs of its client.
+/// The settings and permissions that a query gets from its client.
 struct Call {
     config: Arc<Config>,
     /// `None` allows all keys.
@@ -281,7 +281,7 @@ impl Search<'_> {
         Ok(true)
     }
 
-    /// Returns the number of the parts of a hit, without its key.
+    /// Returns the number of reply elements for one hit, without its key.
     fn part_count(&self) -> usize {
         let Request { with_scores, with_payloads, with_sort_keys, content, .. } = self.request;
         [*with_scores, *with_payloads, *with_sort_keys, !matches!(content, Content::Nothing)]

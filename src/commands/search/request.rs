@@ -38,7 +38,7 @@ pub(super) struct Sort<'a> {
     pub is_descending: bool,
 }
 
-/// What a reply has of each document.
+/// The fields of each document that the reply contains.
 pub(super) enum Content<'a> {
     Nothing,
     Whole,

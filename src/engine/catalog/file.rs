@@ -42,7 +42,7 @@ pub struct CatalogFile {
 }
 
 impl CatalogFile {
-    /// Stores the catalog in the directory of a log. Keeps the file if it already has these items.
+    /// Stores the catalog in the directory of a log. Writes nothing if the file already has this catalog.
     pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> Result<CatalogFile, String> {
         // On a full disk the server must still start. So the file is only written if its content changes.
         if let Ok(bytes) = read_file(&**storage)

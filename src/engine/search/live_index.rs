@@ -54,7 +54,7 @@ pub struct Failures {
 struct Jobs {
     /// The number of jobs that wait or run.
     count: usize,
-    /// True if there is new work that no job may have seen.
+    /// True if work was added after the last job began.
     is_wanted: bool,
 }
 
@@ -168,7 +168,8 @@ impl LiveIndex {
         });
     }
 
-    /// Compares a slot with the index. Commands can change it between two steps, and then update the index themselves.
+    /// Makes the index match a slot. The slot is unlocked between steps. A command that changes a key meanwhile updates
+    /// the index itself.
     fn refresh(
         self: &Arc<LiveIndex>,
         id: SlotId,

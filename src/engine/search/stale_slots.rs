@@ -1,4 +1,4 @@
-//! The slots whose keys an index may lack. Several threads can refresh them, each slot by one thread at a time.
+//! The slots that an index may not match. Several threads can refresh them, and each slot has one thread at a time.
 
 use std::collections::BTreeSet;
 

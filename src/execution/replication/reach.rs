@@ -22,7 +22,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
         _ if name.starts_with("function|") => return Reach::Catalog,
         _ if command.spec.group == CommandGroup::Search && command.has(WRITE) => {
-            // Only with the option DD of a client, FT.DROPINDEX also removes keys. Then the stream has a DEL for each.
+            // FT.DROPINDEX DD also removes keys, but the stream has a separate DEL for each of them.
             return Reach::Catalog;
         }
         _ if command.has(PUBSUB) => return Reach::Nothing,

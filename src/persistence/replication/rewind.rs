@@ -91,7 +91,7 @@ fn visit_copy(
         if reader.by_ref().take(bytes).read_to_end(&mut piece)? as u64 != bytes {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        // The catalog has not diverged, so that of the copy is not needed.
+        // The catalog has not diverged, so the catalog in the copy is not needed.
         let Some(Frame::Records(records)) = decoder.decode(piece)? else { continue };
         for record in records.runs().flat_map(|(_, run)| read_run(run)) {
             let record = record?;

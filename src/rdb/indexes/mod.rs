@@ -80,7 +80,7 @@ mod field_option {
 
 mod tag_flag {
     pub const CASE_SENSITIVE: u64 = 1;
-    /// Each tag field has these.
+    /// The flags that Redis sets for each TAG field.
     pub const DEFAULT: u64 = 6;
 }
 

@@ -22,7 +22,7 @@ use crate::Error;
 const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
 /// In the worst case, each 16 positions add one unit for each byte of the text.
 const POSITIONS_PER_WORK: usize = 16;
-/// Redis can fail to compile a longer text. Then it matches nothing there.
+/// Redis may fail to compile a longer pattern, which then matches nothing. So Cairn must try to compile it, too.
 const PLAIN_BYTES_MAX: usize = 256 << 10;
 const AUTOMATON_BYTES_MAX: usize = 512 << 10;
 

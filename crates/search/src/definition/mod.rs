@@ -41,7 +41,7 @@ pub struct Definition {
     pub has_positions: bool,
     /// False with NOFIELDS. Then a word counts for all text fields.
     pub tells_fields_apart: bool,
-    /// The options without a value that only save memory or time in Redis. They have no effect here.
+    /// Options such as NOHL, which only save memory or time in Redis. They have no effect here.
     pub hints: BTreeSet<&'static str>,
     pub fields: Vec<Field>,
 }

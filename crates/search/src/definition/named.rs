@@ -1,4 +1,4 @@
-//! A definition with its names, and the bytes in which files and full syncs store it.
+//! The definition of an index with its name and aliases. Files and full syncs store it in this format:
 //!
 //! ```text
 //! whole  "#!index 1\n"; a list with the name and the aliases; a list with the arguments of FT.CREATE

@@ -153,7 +153,7 @@ impl Index {
         true
     }
 
-    /// Returns true while a change can give [`Backlog::Large`].
+    /// Returns true if so many segments wait for [`Index::work`] that writes should wait.
     pub fn is_behind(&self) -> bool {
         self.partitions.iter().any(|partition| partition.0.lock().is_behind())
     }
