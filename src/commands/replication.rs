@@ -78,7 +78,7 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
 }
 
 /// REPLCONF option value [option value ...]. ACK and GETACK have no reply. HISTORY returns the replication ids.
-/// If the arguments have `capa cairn-json`, the reply also names the JSON dialect of the stream: `+OK redis8`.
+/// If the arguments have `capa cairn-json`, the reply also names the JSON dialect of the stream: `+OK cairn`.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
         return Err(ReplyError::Syntax);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_json::{Dialect, Error};
+use cairn_json::Dialect;
 
 use super::catalog;
 use super::log_directory::{LogDirectory, NewLog};
@@ -728,17 +728,20 @@ impl<'e> Importer<'e> {
                 database_advice(&self.config)
             );
         }
-        if self.session.json_dialect == Dialect::Unknown && failure.text.contains(&Error::OtherMeaning.to_string()) {
-            text += ". If you know that server, set \"aof-load-json-dialect\" to redis8, redis-stack or valkey-json";
+        if failure.cause == FailureCause::OtherMeaning {
+            text += ". Send BGREWRITEAOF to that server, and import its new files";
+            if self.session.json_dialect == Dialect::Unknown {
+                text += ". Or set \"aof-load-json-dialect\" to that server: redis8, redis-stack or valkey-json";
+            }
         }
         match failure.cause {
             FailureCause::ServerState => Err(text),
             _ if needs_databases && !self.config.aof_load_skip_errors => Err(text),
-            FailureCause::Command | FailureCause::MissingDatabase if !self.config.aof_load_skip_errors => Err(format!(
+            _ if !self.config.aof_load_skip_errors => Err(format!(
                 "{text}. To import the data without such commands, start the server with \"aof-load-skip-errors yes\", \
                  or use \"cairn import --skip-errors\"."
             )),
-            FailureCause::Command | FailureCause::MissingDatabase => {
+            FailureCause::Command | FailureCause::MissingDatabase | FailureCause::OtherMeaning => {
                 if self.stats.skipped < LOGGED_SKIPPED_MAX {
                     tracing::warn!("{text}. The command is left out.");
                 }

@@ -7,6 +7,10 @@
 //! ```
 //! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
 //! it acknowledges only writes that it has. Its clients can still read.
+//!
+//! A JSON write with another meaning does not stop a replica. Only its result is unknown, and a full sync brings it.
+
+use cairn_json::Error;
 
 use crate::config::Config;
 use crate::config::choices::PropagationError;
@@ -46,6 +50,8 @@ pub enum FailureCause {
     Command,
     /// The command needs a database that this server does not have.
     MissingDatabase,
+    /// The command is a JSON write that can have another result on the server that ran it first.
+    OtherMeaning,
 }
 
 impl FailureCause {
@@ -57,6 +63,8 @@ impl FailureCause {
             Some(FailureCause::ServerState)
         } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
             Some(FailureCause::MissingDatabase)
+        } else if error.bytes() == Error::OtherMeaning.to_string().as_bytes() {
+            Some(FailureCause::OtherMeaning)
         } else {
             Some(FailureCause::Command)
         }
@@ -68,6 +76,8 @@ impl FailureCause {
 pub enum Reaction {
     /// Close the link, and connect again later.
     Retry,
+    /// Close the link, and ask for a full sync after a pause.
+    FullSync,
     /// Continue without the failed commands.
     Ignore,
     /// Close the link, and stay stopped.
@@ -82,12 +92,14 @@ pub fn reaction_to<'f>(failures: &'f [CommandFailure], config: &Config) -> Optio
     if let Some(temporary) = failures.iter().find(|failure| failure.cause == FailureCause::ServerState) {
         return Some((Reaction::Retry, temporary));
     }
+    let lasting = failures.iter().find(|failure| failure.cause != FailureCause::OtherMeaning);
     let reaction = match config.propagation_error_behavior {
         PropagationError::Ignore => Reaction::Ignore,
+        PropagationError::Stop if lasting.is_none() => Reaction::FullSync,
         PropagationError::Panic | PropagationError::PanicOnReplicas if config.replica_read_only => Reaction::Exit,
         PropagationError::Stop | PropagationError::Panic | PropagationError::PanicOnReplicas => Reaction::Stop,
     };
-    Some((reaction, failures.first()?))
+    Some((reaction, lasting.or(failures.first())?))
 }
 
 #[cfg(test)]
@@ -113,6 +125,18 @@ mod tests {
             assert_eq!(reaction_to(&failures[..1], &config), Some((expected, &failures[0])));
             assert_eq!(reaction_to(&failures, &config), Some((Reaction::Retry, &failures[1])));
         }
+    }
+
+    #[test]
+    fn a_full_sync_follows_if_it_mends_all_failures() {
+        let failures = [FailureCause::OtherMeaning, FailureCause::Command].map(|cause| CommandFailure {
+            is_about_index: false,
+            text: String::new(),
+            cause,
+            may_have_changed: false,
+        });
+        assert_eq!(reaction_to(&failures[..1], &Config::default()), Some((Reaction::FullSync, &failures[0])));
+        assert_eq!(reaction_to(&failures, &Config::default()), Some((Reaction::Stop, &failures[1])));
     }
 
     #[test]

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use super::link_error::LinkError;
-use super::sync_retry::SyncPause;
+use super::sync_retry::{SyncFault, SyncPause};
 use super::takeover::{Gap, Obstacle};
 use crate::config::Config;
 use crate::config::choices::PropagationError;
@@ -145,6 +145,9 @@ pub struct LinkToPrimary<C> {
     fault: Option<LinkFault>,
     /// The pause after the last failed full sync, with its start. A sync that succeeds removes it.
     pause: Option<(SyncPause, u64)>,
+    /// The pause before the last full sync that a write of the primary has caused. A sync does not remove it, because
+    /// the next such write may follow at once.
+    repair_pause: Option<SyncPause>,
     gap: Gap,
     /// The end of the stream of the primary in the last handshake, or 0 if it is unknown.
     primary_offset: u64,
@@ -165,6 +168,7 @@ impl<C> LinkToPrimary<C> {
             end: LinkEnd::Unknown,
             fault: None,
             pause: None,
+            repair_pause: None,
             gap: Gap::None,
             primary_offset: 0,
             has_followed: false,
@@ -293,6 +297,13 @@ impl<C> LinkToPrimary<C> {
         self.fault = Some(fault);
     }
 
+    /// Delays the full sync that a write of the primary has made necessary.
+    pub fn pause_before_repair(&mut self, now_ms: u64) {
+        // Free disk space does not end this pause.
+        let pause = SyncPause::after(SyncFault::NotLoaded, self.repair_pause, u64::MAX);
+        (self.pause, self.repair_pause) = (Some((pause, now_ms)), Some(pause));
+    }
+
     pub fn on_lost(&mut self, end: LinkEnd, last_received_ms: u64, now_ms: u64) {
         assert!(self.connection.take().is_some(), "only a connection can be lost");
         (self.end, self.last_received_ms, self.down_since_ms) = (end, last_received_ms, now_ms);
@@ -412,6 +423,21 @@ mod tests {
         link.on_synced("socket", 25);
         link.on_lost(LinkEnd::Unknown, 0, 0);
         assert_eq!(fail(&mut link, invalid()), Some(2));
+    }
+
+    #[test]
+    fn pauses_before_repairs_grow_although_each_sync_succeeds() {
+        let mut link = link();
+        let lengths = [(); 3].map(|()| {
+            link.begin_attempt();
+            link.on_synced("socket", 25);
+            link.pause_before_repair(30);
+            link.on_lost(LinkEnd::Unknown, 30, 30);
+            let (pause, elapsed) = link.pause(40).unwrap();
+            assert!(!pause.is_over(elapsed, 1 << 40));
+            pause.length.as_secs()
+        });
+        assert_eq!(lengths, [2, 4, 8]);
     }
 
     #[test]

@@ -449,7 +449,7 @@ mod tests {
     #[test]
     fn the_replies_show_the_dialect_of_json_writes() {
         for (replies, expected) in [
-            (&["+OK redis8", "+OK"][..], Dialect::Redis8),
+            (&["+OK cairn", "+OK"][..], Dialect::Cairn),
             (&["+OK redis7", "+OK"], Dialect::Redis7),
             (&["+OK", "+OK"], Dialect::Valkey),
             (&["+OK", "-ERR what", "+OK"], Dialect::Redis8),

@@ -179,11 +179,11 @@ impl ReplicaOptions {
         self.skips_unknown_commands() && !self.has_version && self.has_sent_port
     }
 
-    /// Records the features that the probe has found missing. A replica that has JSON but is not Redis 8 counts as
-    /// Redis Stack, which also lacks [`Feature::JsonPaths`].
+    /// Records the features that the probe has found missing. A Redis that has JSON still lacks
+    /// [`Feature::JsonPaths`].
     pub fn on_probe(&mut self, missing: Features) {
         self.rdb_content.missing.0 |= missing.0;
-        if !missing.contains(Feature::Json) && !self.is_redis_8 {
+        if !missing.contains(Feature::Json) {
             self.rdb_content.missing.0 |= Feature::JsonPaths.bit();
         }
     }

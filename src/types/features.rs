@@ -98,7 +98,7 @@ impl Feature {
             Feature::Msetex => "msetex",
             Feature::Redis8Commands => "redis8-commands",
             Feature::Json => "json",
-            Feature::JsonPaths => "redis8-paths",
+            Feature::JsonPaths => "path-writes",
             Feature::Search => "search",
         }
     }
@@ -112,7 +112,7 @@ impl Feature {
             Feature::Msetex => "the writes of MSETEX or IFEQ",
             Feature::Redis8Commands => "the writes of newer commands of Redis 8",
             Feature::Json => "JSON documents",
-            Feature::JsonPaths => "JSON writes that have another meaning in Redis Stack",
+            Feature::JsonPaths => "JSON writes that have another result in Redis",
             Feature::Search => "indexes",
         }
     }
@@ -127,7 +127,7 @@ impl Feature {
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
-            Feature::JsonPaths => "Cairn, or Redis 8 with repl-rdb-channel yes",
+            Feature::JsonPaths => "Cairn",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.8 or later",
         }
     }

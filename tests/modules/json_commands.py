@@ -4,7 +4,7 @@ import json
 import math
 import re
 
-NAMES = ["a", "b", "c", "d", "e-f"]
+NAMES = ["a", "b", "ab", "e-f", "2", "10"]
 ODD_STRINGS = ['" a"', '"a "', '" "', """'é"'""", '"é\\""', '"\\\\"']
 KEYS = ["{k}1", "{k}1", "{k}1", "{k}2", "{k}string"]
 SCALARS = [None, True, False, 0, 1, 2, -7, 300, 2**40, 2**63 - 1, 0.1, -1.3, "", "a", "ab", 'é"\n', "x" * 100]
@@ -15,7 +15,8 @@ def value(random, depth=3):
     if kind == 0:
         return random.choice(SCALARS)
     if kind == 1:
-        return [value(random, depth - 1) for _ in range(random.randrange(5))]
+        length = 12 if depth == 1 and random.random() < 0.1 else random.randrange(5)
+        return [value(random, depth - 1) for _ in range(length)]
     return {name: value(random, depth - 1) for name in random.sample(NAMES, random.randrange(6))}
 
 
@@ -67,7 +68,7 @@ def step(random):
         return random.choice([f".{name}", f".{name}", f'["{name}"]', f"[{index}]"])
     bounds = [random.choice(["", -2, -1, 0, 1, 3]) for _ in range(2)]
     return random.choice([
-        ".*", "[*]", f"..{name}", "..*", f"..[{index}]", "[2,0]", "['c','a']", f"[{bounds[0]}:{bounds[1]}]",
+        ".*", "[*]", f"..{name}", "..*", f"..[{index}]", "[2,0]", "['ab','a']", f"[{bounds[0]}:{bounds[1]}]",
         f"[{bounds[0]}::2]", f"[?({test(random, 2)})]", f"[?({test(random, 0)})]", f"..[?({test(random, 1)})]",
     ])
 
@@ -85,14 +86,13 @@ def command(random, protocol, has_long_values):
         return ["JSON.SET", key, "$", damaged(random, text(random))]
     if key == "{k}1" and random.random() < 0.03:
         return ["JSON.GET", key, damaged(random, where)]
-    below = ("$" if where == "." else where) + step(random)
     formats = [["FORMAT", random.choice(["EXPAND", "EXPAND1"])]] if protocol == 3 else []
     name, *arguments = random.choice([
         ["SET", "$", json.dumps({name: value(random) for name in NAMES})],
         ["SET", where, new, *random.choice([[], [], ["NX"], ["XX"]])],
         ["MERGE", where, new],
         ["MSET", where, new, "{k}3", "$", text(random)],
-        ["MSET", where, new, key, random.choice([where, below, path(random)]), text(random, 1)],
+        ["MSET", where, new, key, random.choice([where, where + step(random), path(random)]), text(random, 1)],
         ["GET", *random.choice([[], ["INDENT", "\t", "NEWLINE", "\n", "SPACE", " "], *formats]), where],
         ["MGET", "{k}2", "{k}missing", where],
         [random.choice(["TYPE", "STRLEN", "OBJLEN", "OBJKEYS", "ARRLEN", "RESP"]), where],

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
-from servers import OLDER_PEERS, Client, Server, redis_with_json, wait_until
+from servers import PEERS_WITH_JSON, Client, Server, wait_until
 
 FILES = sorted(Path("/usr/share/iso-codes/json").glob("iso_*.json"))
 SPECIAL = {
@@ -158,10 +158,9 @@ def move_in_and_back(binary, modules, name, start_peer):
 
 def main():
     binary, modules = sys.argv[1:]
-    peers = {"redis8": redis_with_json, **OLDER_PEERS}
-    for name, start_peer in peers.items():
+    for name, start_peer in PEERS_WITH_JSON.items():
         move_in_and_back(binary, modules, name, start_peer)
-    print(f"{len(peers)} passed, 0 failed")
+    print(f"{len(PEERS_WITH_JSON)} passed, 0 failed")
 
 
 if __name__ == "__main__":

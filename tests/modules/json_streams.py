@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Sends random JSON writes to Redis Stack 7 and to valkey-json, while Cairn is their replica.
+"""Sends random JSON writes to Redis 8.8, Redis Stack 7 and valkey-json, while Cairn is their replica.
 
-    tests/modules/json_streams.py SERVER MODULES        MODULES is a folder with rejson-2.so and valkey-json.so
+    tests/modules/json_streams.py SERVER MODULES    MODULES is a folder with rejson.so, rejson-2.so and valkey-json.so
 
-Cairn also has a replica of its own. Each write must give an equal document on both, or fail.
-A write with a plain path must not fail. Then Redis Stack is the replica of Cairn, and the same must hold.
+Cairn also has a replica of its own. Each write must give an equal document on both, or fail. A write with a plain path
+must not fail. Then each Redis is the replica of Cairn, and must have an equal document after each write.
 """
 
 import argparse
@@ -16,12 +16,14 @@ from itertools import islice
 from random import Random, randrange
 
 import json_commands
-from servers import OLDER_PEERS, Server, wait_until
+from servers import PEERS_WITH_JSON, Server, wait_until
 
 KEY = "{k}1"
 READS = re.compile(r"JSON\.(M?GET|TYPE|...LEN|OBJKEYS|RESP|ARRINDEX)")
-PLAIN_PATH = re.compile(r'\$?(\.?[a-f-]+|\["[a-f-]+"\]|\[\d\])*')
+PLAIN_PATH = re.compile(r'\$?(\.?[a-f\d-]+|\["[a-f\d-]+"\]|\[\d\])*')
 DIFFERENCES_MAX = 12
+# Redis can take the member `a,b` for a part of the member `a`.
+NAMES = [*json_commands.NAMES, "a,b"]
 
 
 def document(server, command):
@@ -94,23 +96,24 @@ def compare(peer, middle, cairn, commands, counts):
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
 
-def compare_way_back(stack, cairn, commands, counts):
-    """Yields each difference. Ends early if the replica crashes."""
-    follow(stack, cairn)
-    wait_until("Cairn has probed the replica", lambda: "redis8-paths" in (cairn.client.info("replicas_lack") or ""))
+def compare_way_back(redis, cairn, commands, counts):
+    """Yields each difference."""
+    follow(redis, cairn)
+    wait_until("the replica is online", lambda: "state=online" in (cairn.client.info("slave0") or ""))
     for start, command in commands:
         try:
             cairn.client("JSON.SET", KEY, "$", start)
-            is_refused = b"another meaning" in cairn.client.raw(*command)
+            is_refused = b"the replica" in cairn.client.raw(*command)
             counts[is_refused] += 1
-            wait_for_offset(stack, int(cairn.client.info("master_repl_offset")))
-            expected, found = (document(server, command) for server in (cairn, stack))
+            wait_for_offset(redis, int(cairn.client.info("master_repl_offset")))
+            expected, found = (document(server, command) for server in (cairn, redis))
         except ConnectionError:
-            print(f"The replica has crashed at {str(command)[:200]}")
+            yield f"the replica has crashed at {str(command)[:400]}\n  before {start[:400]}"
             return
-        if found != expected or (is_refused and PLAIN_PATH.fullmatch(command[2]) and not repeats_key(command)):
+        if found != expected or is_refused:
             cells = (command, start, expected, "refused" if is_refused else found)
             yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
+    assert cairn.client.info("sync_full") == "1"
 
 
 def random_writes(arguments, name):
@@ -120,7 +123,7 @@ def random_writes(arguments, name):
         command = json_commands.command(random, 2, False)
         is_harmful = name == "valkey-json" and ".." in "".join(paths_of(command))
         if command[1] == KEY and not READS.match(command[0]) and not is_harmful:
-            names = random.sample(json_commands.NAMES, random.randrange(1, 6))
+            names = random.sample(NAMES, random.randrange(1, len(NAMES)))
             yield json.dumps({name: json_commands.value(random) for name in names}), command
 
 
@@ -133,12 +136,13 @@ def main():
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
     differences, options = [], ("--propagation-error-behavior", "ignore", "--repl-diskless-sync-delay", 0)
-    parts = [(name, name, compare, 2) for name in OLDER_PEERS] + [("way back", "redis-stack", compare_way_back, 1)]
+    parts = [(name, name, compare, 2) for name in PEERS_WITH_JSON]
+    parts += [(f"back to {name}", name, compare_way_back, 1) for name in ("redis8", "redis-stack")]
     for title, name, compare_writes, cairn_count in parts:
         commands, counts, found = random_writes(arguments, name), [0, 0], []
         while commands.gi_frame and len(found) < DIFFERENCES_MAX:
             with ExitStack() as servers:
-                peer = servers.enter_context(OLDER_PEERS[name](arguments.modules, "--repl-diskless-sync-delay", 0))
+                peer = servers.enter_context(PEERS_WITH_JSON[name](arguments.modules, "--repl-diskless-sync-delay", 0))
                 cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(cairn_count)]
                 found += islice(compare_writes(peer, *cairns, commands, counts), DIFFERENCES_MAX)
         print(f"{title}: {counts[False]} writes have run, {counts[True]} have failed")

@@ -121,4 +121,4 @@ def valkey_with_json(modules, *options, prepare=None):
 
 
 # By their names in `cairn export --for`.
-OLDER_PEERS = {"redis-stack": redis_stack, "valkey-json": valkey_with_json}
+PEERS_WITH_JSON = {"redis8": redis_with_json, "redis-stack": redis_stack, "valkey-json": valkey_with_json}

@@ -177,29 +177,52 @@ fn a_replica_without_json_is_protected() {
 }
 
 #[test]
-fn a_replica_with_redis_stack_gets_no_write_with_another_meaning() {
+fn a_replica_with_redis_gets_the_result_of_a_write_that_can_differ_there() {
     let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
-    // The replica renames a command to JSON.MERGE. So the probe treats this Redis 7 as Redis Stack.
+    // The probe finds JSON.MERGE, so this Redis seems to have JSON. It stores each JSON.SET as a field of a hash.
     let address = format!("127.0.0.1 {}", primary.port());
-    let mut replica = Server::start_redis(&["--replicaof", &address, "--rename-command", "LSET", "JSON.MERGE"]);
+    let renames = ["--rename-command", "LSET", "JSON.MERGE", "--rename-command", "HSET", "JSON.SET"];
+    let replica = Server::start_redis(&[&["--replicaof", &address], &renames[..]].concat());
     wait_for_link(&mut replica.client());
-    let conversation = r#"
-        SET plain 1
-        WAIT 1 0                                  => :1
-        JSON.SET k $ {"list":[1,2],"map":{"a":1}} => +OK
-        JSON.NUMINCRBY k $.list[?(@>1)] 1         => "[3]"
-        JSON.NUMINCRBY k $..a 1                   => "[2]"
-        JSON.DEL k $.map[?(@>1)]                  => contains "another meaning in Redis Stack"
-        JSON.NUMINCRBY k $.list[0,0] 1            => contains "another meaning in Redis Stack"
-        JSON.MSET k $.list 1 k $.map[?(@>1)] 0    => contains "another meaning in Redis Stack"
-        JSON.MSET k $.map [] k $.map.a 2          => contains "another meaning in Redis Stack"
-        JSON.GET k $.*[?(@>1)]                    => "[3,2]"
-        INFO replication                          => contains "redis8-paths"
-    "#;
     let mut client = primary.client();
-    check(&mut client, conversation);
-    replica.kill();
-    client.wait_for("JSON.DEL k $.map[?(@>1)]", &Reply::Integer(1));
+    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nINFO replication => contains \"path-writes\"");
+    for (line, path, result) in [
+        ("JSON.SET k $.list[?(@>1)] 0", "$.list", "[1,0]"),
+        ("JSON.SET k $.list[*] [0.1] FPHA FP16", "$.list", "[[0.1],[0.1]]"),
+        ("JSON.DEL k map.*", "$.map", "{}"),
+        ("JSON.DEL k ['map']..a", "$.['map']", r#"{"b":[]}"#),
+        ("JSON.NUMINCRBY k ..a 1", "$", r#"{"list":[1,2],"map":{"a":2,"b":[]}}"#),
+        ("JSON.NUMINCRBY k $.list[-1] 1", "$.list[-1]", "3"),
+        ("JSON.CLEAR k .list[0]", "$.list[0]", "0"),
+        ("JSON.MERGE k $.list[1] {}", "$.list[1]", "{}"),
+        ("JSON.ARRAPPEND k $.map.b 1 2", "$.map.b", "[1,2]"),
+        ("JSON.MSET other $ 1 k $.map.* 0", "$.map", r#"{"a":0,"b":0}"#),
+        ("JSON.MSET k $.map [] k $.map.a 2", "$", r#"{"list":[1,2],"map":[]}"#),
+    ] {
+        let start = r#"JSON.SET k $ {"list":[1,2],"map":{"a":1,"b":[]}}"#;
+        check(&mut client, &format!("DEL k\n{start} => +OK\n{line}\nWAIT 1 0 => :1"));
+        assert_eq!(replica.client().run(&format!("HGET k {path}")).text(), result, "{line}");
+    }
+    assert_eq!(client.info("stats", "sync_full"), "1");
+}
+
+#[test]
+fn a_full_sync_brings_the_result_of_a_write_with_another_meaning() {
+    // This Redis 7 stores a hash, but its stream has JSON.SET, like that of Redis Stack.
+    let primary = Server::start_redis(&["--repl-diskless-sync-delay", "0", "--rename-command", "HSET", "JSON.SET"]);
+    let (directory, follow) = (DataDirectory::new(), ["--replicaof", &format!("127.0.0.1 {}", primary.port())]);
+    let (mut client, replica) = (primary.client(), Server::start_on(&directory, &follow));
+    wait_for_link(&mut replica.client());
+    client.run(r#"JSON.SET k $ {"a":1}"#);
+    replica.client().wait_for("JSON.GET k $.a", &Reply::bulk("[1]"));
+    // A write with the same meaning does not make a restart cost a full sync.
+    let replica = replica.kill_and_restart(&directory, &follow);
+    wait_for_link(&mut replica.client());
+    assert_eq!(client.info("stats", "sync_full"), "1");
+    client.run("JSON.SET k $[?(@>0)] 2");
+    replica.client().wait_for("HGET k $[?(@>0)]", &Reply::bulk("2"));
+    assert_eq!(client.info("stats", "sync_full"), "2");
+    assert!(replica.log().contains("another meaning"), "{}", replica.log());
 }
 
 /// Asks for a full sync with the handshake of release 2a255aec.
@@ -233,7 +256,7 @@ fn an_older_cairn_replica_is_protected() {
 fn a_sync_is_refused_if_the_dialect_changes_during_the_handshake() {
     let (primary, middle) = (Server::start_redis(&["--repl-diskless-sync-delay", "0"]), Server::start());
     let mut replica = middle.client();
-    assert_eq!(replica.run("REPLCONF capa cairn-json").text(), "OK redis8");
+    assert_eq!(replica.run("REPLCONF capa cairn-json").text(), "OK cairn");
     middle.client().run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     wait_for_link(&mut middle.client());
     check(&mut replica, "PSYNC ? -1 => contains \"Try again\"");

@@ -1,32 +1,43 @@
 //! The servers whose JSON writes can arrive in a replication stream or in an append-only file.
 //!
-//! Other servers give some paths another meaning than Redis 8 does. The meaning can depend on the release of their
-//! module. A write with such a path fails here, because a wrong guess would silently change the wrong values.
+//! Other servers give some writes another meaning than Cairn does. The meaning can depend on the release of their
+//! module. Such a write fails here, because a wrong guess would silently change the wrong values.
 
 /// The server that ran a write first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// Redis 8, and Cairn.
     #[default]
+    Cairn,
     Redis8,
     /// RedisJSON 2, as in Redis Stack 6 and 7.
     Redis7,
     /// valkey-json.
     Valkey,
-    /// Any of the three. An append-only file does not always show its server.
+    /// Any of the last three. An append-only file does not always show its server.
     Unknown,
 }
 
 impl Dialect {
-    pub const ALL: [Dialect; 4] = [Dialect::Redis8, Dialect::Redis7, Dialect::Valkey, Dialect::Unknown];
+    pub const ALL: [Dialect; 5] = [Dialect::Cairn, Dialect::Redis8, Dialect::Redis7, Dialect::Valkey, Dialect::Unknown];
 
     pub fn name(self) -> &'static str {
         match self {
+            Dialect::Cairn => "cairn",
             Dialect::Redis8 => "redis8",
             Dialect::Redis7 => "redis7",
             Dialect::Valkey => "valkey",
             Dialect::Unknown => "unknown",
         }
+    }
+
+    /// Returns true if each path selects the same values as in Cairn.
+    #[inline]
+    pub fn has_same_paths(self) -> bool {
+        matches!(self, Dialect::Cairn | Dialect::Redis8)
+    }
+
+    pub(crate) fn can_be_redis_7(self) -> bool {
+        matches!(self, Dialect::Redis7 | Dialect::Unknown)
     }
 
     pub(crate) fn can_be_valkey(self) -> bool {

@@ -17,21 +17,30 @@ pub struct Limits {
     pub path_bytes: usize,
     /// Values that a path can visit for each byte of the document.
     pub work_per_byte: usize,
-    /// Only paths that have the same meaning in this dialect are allowed.
+    /// True if a path that is not static and selects nothing is no error. Other servers replicate such writes.
+    pub allows_empty_selection: bool,
+    /// Only writes that have the same meaning in this dialect are allowed.
     pub dialect: Dialect,
 }
 
 impl Limits {
     /// The limits for clients. The depth is that of Redis 8.8, so that such a replica accepts each write.
-    pub const CLIENT: Limits =
-        Limits { depth: 127, bytes: 1 << 30, path_bytes: 2 << 20, work_per_byte: 16, dialect: Dialect::Redis8 };
+    pub const CLIENT: Limits = Limits {
+        depth: 127,
+        bytes: 1 << 30,
+        path_bytes: 2 << 20,
+        work_per_byte: 16,
+        allows_empty_selection: false,
+        dialect: Dialect::Cairn,
+    };
     /// The limits for data and writes that a server has already accepted. The depth protects the stack.
     pub const ACCEPTED: Limits = Limits {
         depth: 512,
         bytes: usize::MAX,
         path_bytes: usize::MAX,
         work_per_byte: usize::MAX,
-        dialect: Dialect::Redis8,
+        allows_empty_selection: true,
+        dialect: Dialect::Cairn,
     };
 
     /// Returns the work that a path or a merge can do in this document.
@@ -123,9 +132,7 @@ impl fmt::Display for Error {
             Error::NoSuchElement => "ERR array index out of range",
             Error::IndexOutOfBounds => "ERR index out of bounds",
             Error::Overflow => "ERR numeric overflow",
-            Error::OtherMeaning => {
-                "ERR this write can have another meaning on the server that ran it first. Move the data with a snapshot"
-            }
+            Error::OtherMeaning => "ERR this write can have another meaning on the server that ran it first",
             Error::NotFinite => "ERR result is not a number",
         })
     }

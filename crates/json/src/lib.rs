@@ -18,6 +18,7 @@ mod packed;
 mod parse;
 mod parts;
 mod path;
+mod skipped_targets;
 pub mod text;
 mod tree;
 pub mod update;

@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use crate::edit::{Edit, edit_document};
 use crate::packed::{self, FALSE, TRUE};
 use crate::path::from_end;
+use crate::skipped_targets::can_skip;
 use crate::values::Values;
 use crate::{
     Container, Dialect, Document, Error, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path, Value, View,
@@ -51,7 +52,7 @@ impl<F> Targets<F> {
             targets.selected_count += 1;
         })?;
         if targets.found.len() > 1 {
-            if limits.dialect != Dialect::Redis8 && targets.overlap() {
+            if !limits.dialect.has_same_paths() && targets.overlap() {
                 return Err(Error::OtherMeaning);
             }
             targets.found.sort_by_key(|(_, location, _)| Reverse(location.len()));
@@ -64,6 +65,14 @@ impl<F> Targets<F> {
         let mut locations: Vec<&Location> = self.found.iter().map(|(_, location, _)| location).collect();
         locations.sort_unstable();
         locations.windows(2).any(|pair| pair[1].starts_with(pair[0]))
+    }
+
+    /// Returns the locations in the order of the document, without duplicates and without those inside another one.
+    fn outermost(&self) -> Vec<Location> {
+        let mut locations: Vec<Location> = self.found.iter().map(|(_, location, _)| location.clone()).collect();
+        locations.sort_unstable();
+        locations.dedup_by(|location, earlier| location.starts_with(earlier));
+        locations
     }
 
     /// Fails if the document cannot take `bytes` and `depth` more at each target.
@@ -105,13 +114,6 @@ impl Targets<usize> {
             change(document, location, len)
         })
     }
-}
-
-/// Returns true if a write with this path changes the same values of this document in [`Dialect::Redis7`] as in Redis
-/// 8. If the path exceeds a limit, returns true, because the write then fails anyway.
-pub fn is_same_in_redis_7(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> bool {
-    let limits = Limits { dialect: Dialect::Redis7, ..*limits };
-    !path.has_backslash && !matches!(Targets::find(root, path, &limits, |_| Some(())), Err(Error::OtherMeaning))
 }
 
 fn remove_items(document: &mut dyn Document, location: &[u32], range: std::ops::Range<usize>) {
@@ -175,7 +177,7 @@ impl<'a> Assignment<'a> {
         match condition {
             Condition::IfPresent if !exists => return Ok(None),
             Condition::Always | Condition::IfPresent if exists => {}
-            _ if !path.is_static() && limits.dialect != Dialect::Redis8 => return Ok(None),
+            _ if !path.is_static() && limits.allows_empty_selection => return Ok(None),
             _ if !path.is_static() => return Err(Error::PathIsNotStatic),
             _ if exists => return Ok(None),
             _ => {
@@ -191,6 +193,25 @@ impl<'a> Assignment<'a> {
             targets.check_room(root, value.memory_bytes(), new.depth + usize::from(new_name.is_some()), limits)?;
         }
         Ok(Some(Assignment { targets, new_name, value }))
+    }
+
+    /// Like [`Assignment::find`], for JSON.SET and JSON.MSET. Redis can skip some of their places.
+    #[inline]
+    pub fn find_for_set(
+        root: Value<'_>,
+        path: &'a Path<'_>,
+        new: &'a Parsed,
+        condition: Condition,
+        limits: &Limits,
+    ) -> Result<Option<Self>, Error> {
+        let found = Assignment::find(root, path, new, condition, limits)?;
+        let several = found.as_ref().map(|found| &found.targets).filter(|targets| targets.found.len() > 1);
+        if limits.dialect != Dialect::Cairn
+            && several.is_some_and(|targets| can_skip(root, &targets.outermost(), limits.dialect))
+        {
+            return Err(Error::OtherMeaning);
+        }
+        Ok(found)
     }
 
     #[inline]
@@ -251,13 +272,31 @@ pub struct Combined {
     pub document: OwnedDocument,
     /// The number of writes that have set at least one value.
     pub applied_count: usize,
-    /// True if a write was skipped at some target, because an earlier write has changed the document.
-    pub has_lost_place: bool,
+}
+
+/// Returns true if these writes of JSON.MSET can run one after the other: then none of them fails, and the result is
+/// that of [`set_all`].
+pub fn are_independent(root: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> bool {
+    let (mut places, mut bytes) = (Vec::with_capacity(writes.len()), root.memory_bytes());
+    for (path, new) in writes {
+        let find = || Assignment::find(root, path, new, Condition::Always, limits).ok().flatten();
+        let Some(Assignment { mut targets, new_name, value }) = path.is_static().then(find).flatten() else {
+            return false;
+        };
+        bytes += value.memory_bytes() + new_name.map_or(0, <[u8]>::len);
+        places.push((targets.found.remove(0).1, new_name));
+    }
+    places.sort_unstable();
+    let conflicts = |pair: &[(Location, Option<&[u8]>)]| {
+        pair[0] == pair[1] || pair[0].1.is_none() && pair[1].0.starts_with(&pair[0].0)
+    };
+    // The memory of a document can grow by more than its new values, so the limit must be far away.
+    bytes <= limits.bytes / 2 && !places.windows(2).any(conflicts)
 }
 
 /// Applies several writes of JSON.MSET to a copy. As in Redis, each path selects its targets in the old document.
 pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<Combined, Error> {
-    let (mut document, mut applied_count, mut has_lost_place) = (OwnedDocument::new(old), 0, false);
+    let (mut document, mut applied_count) = (OwnedDocument::new(old), 0);
     for (path, new) in writes {
         // An earlier write can turn the parent of a new member into an object.
         let in_any_parent = || {
@@ -270,7 +309,6 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
             assignment.targets.check_room(old, 0, new.depth + usize::from(assignment.new_name.is_some()), limits)?;
             let count = assignment.set_again(old, &mut document);
             applied_count += usize::from(count > 0);
-            has_lost_place |= count < assignment.targets.found.len();
         }
         if document.root().memory_bytes() > limits.bytes {
             return Err(Error::TooLarge);
@@ -288,7 +326,7 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
             return Err(Error::OtherMeaning);
         }
     }
-    Ok(Combined { document, applied_count, has_lost_place })
+    Ok(Combined { document, applied_count })
 }
 
 /// Work to merge one member of a patch. One unit is the visit of one value by a path.
@@ -299,19 +337,24 @@ fn member_count(patch: Value<'_>) -> usize {
     patch.as_object().map_or(0, |object| object.values().map(|value| 1 + member_count(value)).sum())
 }
 
-/// Returns the location in `new` with the same names and array indexes as `location` in `old`.
+fn as_index(name: &[u8]) -> Option<usize> {
+    str::from_utf8(name).ok()?.parse().ok()
+}
+
+/// Returns the location in `new` with the same names and indexes as `location` in `old`. As in Redis, the index 2 and
+/// the name `2` are the same step.
 fn find_again(mut old: Value<'_>, location: &[u32], mut new: Value<'_>) -> Option<Location> {
     let step = |&index: &u32| {
-        let (container, found) = (old.as_container()?, index as usize);
-        let found = if container.is_object() {
-            let name;
-            (name, old) = container.sequence_from(found).next_member()?;
-            new.as_object()?.find(name)?
-        } else {
-            old = container.get(found)?;
-            (found, new.as_array()?.get(found)?)
+        let (before, now, mut digits) = (old.as_container()?, new.as_container()?, itoa::Buffer::new());
+        let (text, item) = match before.is_object() {
+            true => before.sequence_from(index as usize).next_member()?,
+            false => (digits.format(index).as_bytes(), before.get(index as usize)?),
         };
-        new = found.1;
+        let found = match now.is_object() {
+            true => now.find(text)?,
+            false => as_index(text).and_then(|index| Some((index, now.get(index)?)))?,
+        };
+        (old, new) = (item, found.1);
         Some(found.0 as u32)
     };
     location.iter().map(step).collect()
@@ -339,18 +382,30 @@ fn merge(document: &mut dyn Document, location: &mut Location, patch: Value<'_>)
     }
 }
 
-/// Returns the locations in the order of the document, without duplicates and without those inside another one.
-fn outermost<F>(targets: Targets<F>) -> Vec<Location> {
-    let mut locations: Vec<Location> = targets.found.into_iter().map(|(_, location, _)| location).collect();
-    locations.sort_unstable();
-    locations.dedup_by(|location, earlier| location.starts_with(earlier));
-    locations
+/// Returns true if one of the `outermost` targets is an element of an array, and is selected twice. JSON.DEL of Redis
+/// then removes the next element too.
+fn repeats_element(root: Value<'_>, targets: &Targets<()>, outermost: &[Location]) -> bool {
+    if targets.found.len() == outermost.len() {
+        return false;
+    }
+    let mut all: Vec<&Location> = targets.found.iter().map(|(_, location, ())| location).collect();
+    all.sort_unstable();
+    let mut repeated = all.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
+    repeated.any(|location| {
+        outermost.binary_search(location).is_ok() && !container_at(root, &location[..location.len() - 1]).is_object()
+    })
 }
 
 /// Removes the selected values, and returns their number. The path must not be the root.
 pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
     assert!(!path.is_root(), "the owner of a document removes it");
-    let mut locations = outermost(Targets::find(document.root(), path, limits, |_| Some(()))?);
+    let targets = Targets::find(document.root(), path, limits, |_| Some(()))?;
+    let mut locations = targets.outermost();
+    if can_skip(document.root(), &locations, limits.dialect)
+        || limits.dialect == Dialect::Redis8 && repeats_element(document.root(), &targets, &locations)
+    {
+        return Err(Error::OtherMeaning);
+    }
     let count_in_root = || locations.iter().filter(|location| location.len() == 1).count();
     // Only Redis 8 removes the key together with the last item of its root.
     if limits.dialect == Dialect::Unknown
@@ -367,8 +422,10 @@ pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> 
             let name_of =
                 |location| container.sequence_from(index_of(location)).next_member().map(|(name, _)| name.to_vec());
             let mut names: Vec<Vec<u8>> = siblings.iter().filter_map(name_of).collect();
-            // The order of the removals decides the order of the other members.
+            // The order of the removals decides the order of the other members. In Redis, names that look like indexes
+            // come last, and descend.
             names.sort_unstable();
+            names.sort_by_key(|name| as_index(name).map(Reverse));
             names.iter().for_each(|name| remove_member(document, &parent, name));
         } else {
             remove_elements(document, &parent, &siblings.iter().map(index_of).collect::<Vec<_>>());
@@ -409,7 +466,7 @@ pub fn clear(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> R
         View::Number(number) => number.to_f64() != 0.0,
         View::Null | View::Bool(_) | View::String(_) => false,
     };
-    let locations = outermost(Targets::find(document.root(), path, limits, |value| has_content(value).then_some(()))?);
+    let locations = Targets::find(document.root(), path, limits, |value| has_content(value).then_some(()))?.outermost();
     for location in &locations {
         match value_at(document.root(), location).as_container().map(Container::is_object) {
             Some(true) => edit_document(document, location, &Edit::Replace(Value::EMPTY_OBJECT)),
@@ -443,7 +500,7 @@ pub fn calculate<E: From<Error>>(
     let mut targets = Targets::find(document.root(), path, limits, |value| value.as_number())?;
     // The other servers accept an overflow, and their results differ.
     let apply = |number: Number, operand| {
-        let is_own = limits.dialect == Dialect::Redis8;
+        let is_own = limits.dialect.has_same_paths();
         number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning })
     };
     if let [(_, _, number)] = &mut targets.found[..] {

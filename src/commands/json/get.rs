@@ -75,7 +75,7 @@ fn select_all<'d>(
 ) -> Result<Vec<SmallVec<[Value<'d>; 4]>>, Stop> {
     let mut bytes = 0;
     let select = |path: &&[u8]| {
-        let values = reading.select(root, &Path::parse(path, reading.limits)?, Extent::Content)?;
+        let values = reading.select(root, &Path::parse(path, &reading.limits)?, Extent::Content)?;
         bytes += values.iter().map(|value| size_of_val(value) + value.memory_bytes()).sum::<usize>();
         if bytes > reading.limits.bytes { Err(Error::TooLarge.into()) } else { Ok(values) }
     };
@@ -98,7 +98,7 @@ pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 write_each(reply, values.into_iter().map(Some), |reply, value| format.write(reply, value));
             }
         } else if let [path] = paths[..] {
-            reply.bulk(&text_of_path(root, &Path::parse(path, reading.limits)?, layout, reading)?);
+            reply.bulk(&text_of_path(root, &Path::parse(path, &reading.limits)?, layout, reading)?);
         } else {
             let (mut writer, mut seen) = (Writer::new(layout, 0, reading.limits.bytes), BTreeSet::new());
             paths.retain(|path| seen.insert(*path));

@@ -126,7 +126,7 @@ pub fn arrindex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 6 {
         return Err(ReplyError::wrong_arity(&cx.command.full_name));
     }
-    let wanted = Parsed::new(args[3], limits(cx)).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))?;
+    let wanted = Parsed::new(args[3], &limits(cx)).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))?;
     let index = |at: usize| args.get(at).map_or(Ok(0), |text| parse_index(text));
     let (start, end) = (index(4)?, index(5)?);
     let other_type = ReplyError::new("WRONGTYPE wrong type of path value - expected array");

@@ -58,7 +58,7 @@ pub(super) type Root<'d> = Result<Option<Value<'d>>, ReplyError>;
 /// The settings and the progress of one read.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
-    pub limits: &'static Limits,
+    pub limits: Limits,
     bytes_left: usize,
 }
 
@@ -74,7 +74,7 @@ impl Reading {
 
     #[inline]
     pub fn parse_path<'p>(&self, text: Option<&&'p [u8]>) -> Result<Path<'p>, Error> {
-        Path::parse(text.copied().unwrap_or(DEFAULT_PATH), self.limits)
+        Path::parse(text.copied().unwrap_or(DEFAULT_PATH), &self.limits)
     }
 
     #[inline]
@@ -85,12 +85,12 @@ impl Reading {
         extent: Extent,
     ) -> Result<SmallVec<[Value<'d>; 4]>, Stop> {
         if let Value::Packed(_) = root {
-            return Ok(path.select(root, self.limits)?);
+            return Ok(path.select(root, &self.limits)?);
         }
         if !path.is_static() {
             self.spend(root.memory_bytes() * if path.has_pattern() { PATTERN_FACTOR } else { 1 })?;
         }
-        let values = path.select(root, self.limits)?;
+        let values = path.select(root, &self.limits)?;
         if extent == Extent::Content {
             self.spend(values.iter().map(|value| value.memory_bytes()).sum())?;
         }

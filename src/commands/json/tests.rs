@@ -81,9 +81,43 @@ fn effects_have_only_the_change() {
         ("JSON.SET k format [1]", &["JSON.SET k format [1]"]),
         ("JSON.ARRPOP k FORMAT STRINGS format 0", &["JSON.ARRPOP k .format 0"]),
         ("JSON.ARRPOP k FORMAT EXPAND $.list 0", &["JSON.ARRPOP k $.list 0"]),
+        ("JSON.MSET k $.n 2 k $.z 4", &["JSON.MSET k $.n 2 k $.z 4"]),
     ] {
         run(&mut server, line);
         assert_eq!(server.effects(), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_write_of_redis_8_fails_if_redis_removes_an_element_twice_or_skips_a_member() {
+    let before = r#"{"l":[1,2],"m":{"a":1,"a,b":2}}"#;
+    let (mut primary, mut replica) = (TestServer::new(), TestServer::new());
+    (replica.session(0).is_loading_file, replica.session(0).json_dialect) = (true, Dialect::Redis8);
+    run(&mut replica, &format!("JSON.SET k $ {before}"));
+    for (line, after) in [
+        ("JSON.DEL k $.l[0,0]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
+        ("JSON.DEL k $.m.*", r#"{"l":[1,2],"m":{}}"#),
+        ("JSON.SET k $.m.* 0", r#"{"l":[1,2],"m":{"a":0,"a,b":0}}"#),
+        ("JSON.MSET k $.m.* 0 k $.l 0", r#"{"l":0,"m":{"a":0,"a,b":0}}"#),
+    ] {
+        run(&mut primary, &format!("JSON.SET k $ {before}"));
+        run(&mut primary, line);
+        assert_eq!(document(&mut primary, "k"), after);
+        assert!(run(&mut replica, line).contains("another meaning"), "{line}");
+    }
+    assert_eq!(document(&mut replica, "k"), before);
+    for line in ["JSON.NUMINCRBY k $.m.* 1", "JSON.DEL k $.m['a','a']", "JSON.SET k $.l[0,0] 7", "JSON.DEL k $..*"] {
+        assert!(!run(&mut replica, line).starts_with('-'), "{line}");
+    }
+}
+
+#[test]
+fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
+    let mut server = TestServer::new();
+    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Redis7);
+    run(&mut server, &format!("JSON.SET k $ [{}]", [r#"{"n":1}"#; 11].join(",")));
+    for (path, differs) in [("$[*].n", false), ("$[0:10]", false), ("$[2,10]", false), ("$[1,10]", true)] {
+        assert_eq!(run(&mut server, &format!("JSON.SET k {path} 0")).contains("another meaning"), differs, "{path}");
     }
 }
 

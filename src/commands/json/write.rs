@@ -1,16 +1,17 @@
 //! Handlers that change or remove values of an existing document.
 
 use cairn_json::update::{self, Results};
-use cairn_json::{Dialect, Document, Limits, Operator, Parsed, Path, text};
+use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
 
-use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
-use super::{
-    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, note_relayed_command,
-    parse_index, parse_write_path,
+use super::editing::{
+    add_result_to_effect, after_change, after_change_in_place, edit, exists, has_redis_replica, parse_write_path,
 };
+use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
+use super::{DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, limits, parse_index};
+use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
-use crate::store::{ValueType, lazyfree};
+use crate::store::lazyfree;
 use crate::types::features::Feature;
 use crate::types::json::EntryDocument;
 
@@ -18,14 +19,14 @@ use crate::types::json::EntryDocument;
 #[inline]
 fn edit_each<T>(
     cx: &mut Cx<'_>,
-    key: &[u8],
+    target: (&[u8], &Path<'_>),
     event: &'static str,
     change: impl FnOnce(&mut dyn Document, &Limits) -> Result<Results<T>, ReplyError>,
 ) -> Result<Results<T>, ReplyError> {
     let change = |document: &mut EntryDocument<'_>, limits: &Limits| {
         change(document, limits).map(|results| (results.iter().any(Option::is_some), results))
     };
-    edit(cx, key, event, change)?.ok_or(NO_KEY)
+    edit(cx, target, event, change)?.ok_or(NO_KEY)
 }
 
 /// `no_value` is the reply if a dot path selects no value of the right type.
@@ -54,25 +55,28 @@ fn parse_operand(text: &[u8], limits: &Limits) -> Result<Parsed, ReplyError> {
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, path) = (args[1], parse_write_path(cx, args[1], args.get(2))?);
     let (count, removes_key) = if path.is_root() {
-        let exists = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some();
+        let exists = exists(cx, key)?;
         if exists {
             cx.engine().check_newer_write(Feature::Json, cx.session)?;
             after_change(cx, key, "json.del");
         }
         (usize::from(exists), exists)
     } else {
-        let outcome = edit(cx, key, "json.del", |document, limits| {
+        let outcome = edit(cx, (key, &path), "json.del", |document, limits| {
             let count = update::delete(document, &path, limits)?;
             Ok((count > 0, (count, count > 0 && document.root().as_container().is_some_and(|root| root.is_empty()))))
         });
         let (count, is_empty) = outcome?.unwrap_or_default();
-        let removes_key = is_empty && limits(cx).dialect == Dialect::Redis8;
+        let removes_key = is_empty && limits(cx).dialect.has_same_paths();
         // These effects have the same result in each dialect.
-        if is_empty {
-            cx.keyspace.effect.set(cx.keyspace.db, &[if removes_key { b"JSON.DEL" } else { b"JSON.CLEAR" }, key, b"$"]);
-        }
         if removes_key {
-            note_relayed_command(cx);
+            cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.DEL", key, b"$"]);
+        } else if is_empty {
+            cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.CLEAR", key, b"$"]);
+            // After a promotion, a replica would read this write in the dialect of Cairn, and remove the key.
+            if cx.session.relay_buffer.is_some() {
+                cx.engine().note_inexact_copy("a JSON.DEL of the primary has another meaning in Cairn");
+            }
         }
         (count, removes_key)
     };
@@ -89,18 +93,23 @@ pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::wrong_arity(&cx.command.full_name));
     }
     let path = parse_write_path(cx, args[1], args.get(2))?;
-    let count = edit(cx, args[1], "json.clear", |document, limits| {
+    let count = edit(cx, (args[1], &path), "json.clear", |document, limits| {
         Ok(update::clear(document, &path, limits).map(|count| (count > 0, count))?)
     });
-    write_length(&mut cx.reply, count?.ok_or(NO_KEY)?);
+    let count = count?.ok_or(NO_KEY)?;
+    if count > 0 {
+        after_change_in_place(cx, args[1], &path);
+    }
+    write_length(&mut cx.reply, count);
     Ok(())
 }
 
 /// JSON.TOGGLE key path
 pub fn toggle(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let path = parse_write_path(cx, args[1], args.get(2))?;
-    let results =
-        edit_each(cx, args[1], "json.toggle", |document, limits| Ok(update::toggle(document, &path, limits)?))?;
+    let results = edit_each(cx, (args[1], &path), "json.toggle", |document, limits| {
+        Ok(update::toggle(document, &path, limits)?)
+    })?;
     reply_results(
         cx,
         &path,
@@ -130,10 +139,13 @@ pub fn numpowby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'static str) -> CommandResult {
     let path = parse_write_path(cx, args[1], args.get(2))?;
-    let results = edit_each(cx, args[1], event, |document, limits| {
+    let results = edit_each(cx, (args[1], &path), event, |document, limits| {
         let operand = || parse_operand(args[3], limits)?.value().as_number().ok_or(ReplyError::new("bad input number"));
         update::calculate(document, &path, operator, operand, limits)
     })?;
+    if let [Some(_)] = results[..] {
+        after_change_in_place(cx, args[1], &path);
+    }
     if cx.reply.protocol == Protocol::Resp3 {
         write_each(&mut cx.reply, results.into_iter(), write_number);
         return Ok(());
@@ -161,7 +173,7 @@ fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'stati
 pub fn strappend(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (path, value) =
         (parse_write_path(cx, args[1], args.get(2).filter(|_| args.len() > 3))?, args.get(3).unwrap_or(&args[2]));
-    let results = edit_each(cx, args[1], "json.strappend", |document, limits| {
+    let results = edit_each(cx, (args[1], &path), "json.strappend", |document, limits| {
         let text = || parse_operand(value, limits)?.value().as_string().map(<[u8]>::to_vec).ok_or(NOT_A_STRING);
         update::append_text(document, &path, text, limits)
     })?;
@@ -182,9 +194,14 @@ pub fn arrinsert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]], event: &'static str) -> CommandResult {
-    let (new, path) = (Parsed::all(values, limits(cx))?, parse_write_path(cx, args[1], args.get(2))?);
-    let results =
-        edit_each(cx, args[1], event, |document, limits| Ok(update::insert(document, &path, index, &new, limits)?))?;
+    let (new, path) = (Parsed::all(values, &limits(cx))?, parse_write_path(cx, args[1], args.get(2))?);
+    let results = edit_each(cx, (args[1], &path), event, |document, limits| {
+        Ok(update::insert(document, &path, index, &new, limits)?)
+    })?;
+    // Redis 8.8 crashes if an emptied array of numbers gets another kind of value.
+    if results[..] == [Some(values.len())] && path.is_plain() && has_redis_replica(cx) {
+        add_result_to_effect(cx, args[1], &path);
+    }
     reply_results(cx, &path, results, NO_ARRAY, write_length)
 }
 
@@ -192,7 +209,7 @@ fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]],
 pub fn arrtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (first, last, path) =
         (parse_index(args[3])?, parse_index(args[4])?, parse_write_path(cx, args[1], args.get(2))?);
-    let results = edit_each(cx, args[1], "json.arrtrim", |document, limits| {
+    let results = edit_each(cx, (args[1], &path), "json.arrtrim", |document, limits| {
         Ok(update::trim(document, &path, first, last, limits)?)
     })?;
     reply_results(cx, &path, results, NO_ARRAY, write_length)
@@ -218,19 +235,18 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if path.is_legacy() && format != Format::Strings {
         return Err(ReplyError::new("Legacy paths are supported only with FORMAT STRINGS"));
     }
-    let results = edit(cx, args[1], "json.arrpop", |document, limits| {
+    let results = edit(cx, (args[1], &path), "json.arrpop", |document, limits| {
         let results = update::pop(document, &path, index, limits)?;
         Ok((results.iter().flatten().any(Option::is_some), results))
     });
     let results = results?.ok_or(NO_KEY)?;
     // A replica of Redis would refuse the option, because its primary uses RESP2. With a dot, the path `format`
     // cannot be taken for the option.
-    if has_format {
+    if has_format && cx.keyspace.effect == Effect::Verbatim {
         let text = rest.first().copied().unwrap_or(DEFAULT_PATH);
         let dot: &[u8] = if path.is_legacy() && !text.starts_with(b".") { b"." } else { b"" };
         let effect: [&[u8]; 4] = [b"JSON.ARRPOP", args[1], &[dot, text].concat(), &index.to_string().into_bytes()];
         cx.keyspace.effect.set(cx.keyspace.db, &effect);
-        note_relayed_command(cx);
     }
     reply_results(cx, &path, results, NO_ARRAY, |reply, element| match element {
         Some(element) => format.write(reply, element.root()),

@@ -14,19 +14,10 @@ impl Engine {
     /// Returns the dialect of the stream that this server sends. A replica passes on the stream of its primary.
     pub fn json_dialect_of_stream(&self) -> Dialect {
         let index = self.replication.role.json_dialect.0.load(Ordering::Relaxed);
-        if self.is_replica() { Dialect::ALL[usize::from(index)] } else { Dialect::Redis8 }
+        if self.is_replica() { Dialect::ALL[usize::from(index)] } else { Dialect::Cairn }
     }
 
     pub(super) fn set_json_dialect_of_primary(&self, dialect: Dialect) {
         self.replication.role.json_dialect.0.store(dialect as u8, Ordering::Relaxed);
-    }
-
-    /// Must be called for each JSON write of the primary, before the log gets it. If the primary has another dialect,
-    /// marks the data as an inexact copy. Then this server serves no partial sync after a promotion, because a replica
-    /// would read the older writes in the dialect of Cairn.
-    pub fn note_json_write_of_primary(&self) {
-        if self.json_dialect_of_stream() != Dialect::Redis8 && !self.is_inexact_copy() {
-            self.note_inexact_copy("the JSON writes of the primary have another meaning in Cairn");
-        }
     }
 }

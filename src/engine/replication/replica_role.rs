@@ -111,6 +111,11 @@ impl ReplicaRole {
         self.with_link_of(generation, |link| link.on_fault(fault));
     }
 
+    /// Delays the full sync that a write of the primary has made necessary, unless there was a newer REPLICAOF.
+    pub fn pause_before_repair(&self, generation: u64) {
+        self.with_link_of(generation, |link| link.pause_before_repair(clock::steady_ms()));
+    }
+
     /// Records that this replica lacks writes, unless there was a newer REPLICAOF.
     pub fn open_gap(&self, generation: u64, reason: Obstacle) {
         self.with_link_of(generation, |link| link.open_gap(reason));

@@ -111,6 +111,10 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
             tracing::warn!("Closing the link to the primary for now, because {text}");
             LinkFault::Retrying(text.clone())
         }
+        Reaction::FullSync => {
+            tracing::warn!("This replica needs a full sync, because {text}");
+            LinkFault::Retrying(text.clone())
+        }
         Reaction::Ignore => {
             return tracing::warn!("This replica now differs from its primary, because {text}");
         }
@@ -128,7 +132,10 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     };
     session.close_mode = CloseMode::CloseAfterReply;
     if let Some(generation) = link_generation(engine, session) {
-        if failures.iter().any(|failure| failure.may_have_changed) {
+        if reaction == Reaction::FullSync {
+            engine.replication.role.pause_before_repair(generation);
+        }
+        if reaction == Reaction::FullSync || failures.iter().any(|failure| failure.may_have_changed) {
             engine.replication.role.open_gap(generation, Obstacle::FailedCommand);
             engine.require_full_sync();
         }

@@ -10,16 +10,17 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 pub(crate) use self::select::from_end;
-use crate::{Number, View};
+use crate::{Number, Value, View};
 
 /// The position of a value in its document: the index of an item on each level.
 pub type Location = SmallVec<[u32; 6]>;
 
 pub struct Path<'p> {
+    text: &'p [u8],
     steps: Steps<'p>,
     is_legacy: bool,
     /// True if a name or a literal has a backslash.
-    pub(crate) has_backslash: bool,
+    has_backslash: bool,
 }
 
 type Steps<'p> = SmallVec<[Step<'p>; 4]>;
@@ -109,12 +110,21 @@ impl Path<'_> {
         is_static(&self.steps)
     }
 
-    /// Returns true if a write with this path may change other values in [`Dialect::Redis7`](crate::Dialect) than in
-    /// Redis 8. This looks only at the path, not at a document.
+    /// Returns true if the path is static and has no backslash. Each release of RedisJSON finds the same value for it.
     #[inline]
-    pub fn can_differ_in_redis_7(&self) -> bool {
-        self.has_backslash
-            || self.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Descendants | Step::Union(_)))
+    pub fn is_plain(&self) -> bool {
+        self.is_static() && !self.has_backslash
+    }
+
+    #[inline]
+    pub fn ends_with_index(&self) -> bool {
+        matches!(self.steps.last(), Some(Step::Index(_)))
+    }
+
+    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects.
+    pub fn plain_prefix<'d>(&self, root: Value<'d>) -> Option<(Vec<u8>, Value<'d>)> {
+        let (text, step_count) = self.plain_text();
+        Some((text, select::locate(&self.steps[..step_count], root)?.0))
     }
 
     /// Returns true if a filter has a regular expression. Ignores filters inside other filters.

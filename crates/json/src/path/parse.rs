@@ -27,7 +27,7 @@ const FILTER_NESTING: usize = 15;
 impl<'p> Path<'p> {
     #[inline]
     pub fn parse(text: &'p [u8], limits: &Limits) -> Result<Path<'p>, Error> {
-        let mut path = Path { steps: Steps::new(), is_legacy: Path::is_legacy_text(text), has_backslash: false };
+        let mut path = Path { text, steps: Steps::new(), is_legacy: Path::is_legacy_text(text), has_backslash: false };
         if matches!(text, b"$" | b".") {
             return Ok(path);
         } else if text.len() > limits.path_bytes {
@@ -45,6 +45,34 @@ impl<'p> Path<'p> {
         parser.steps(&mut path.steps)?;
         path.has_backslash = parser.has_backslash;
         if parser.at < text.len() { Err(parser.error("`.`, `[` or the end of the path")) } else { Ok(path) }
+    }
+
+    /// Returns the text of the longest plain start of this path, with `$`, and the number of its steps.
+    pub(super) fn plain_text(&self) -> (Vec<u8>, usize) {
+        let start: &[u8] = match self.text {
+            _ if !self.is_legacy => b"",
+            [b'.', ..] => b"$",
+            _ => b"$.",
+        };
+        let (mut text, mut end, mut step_count) = ([start, self.text].concat(), 1, 0);
+        let mut parser = Parser {
+            text: &text,
+            at: end,
+            missing_bytes: 0,
+            nesting: 0,
+            dialect: Dialect::Cairn,
+            has_backslash: false,
+        };
+        while let Some(Step::Name(_) | Step::Index(_)) = self.steps.get(step_count) {
+            parser.accept(b".");
+            parser.selector().expect("the path is valid");
+            if parser.has_backslash {
+                break;
+            }
+            (end, step_count) = (parser.at, step_count + 1);
+        }
+        text.truncate(end);
+        (text, step_count)
     }
 }
 
@@ -176,7 +204,7 @@ impl<'p> Parser<'p> {
             match self.text[self.at..] {
                 [byte, ..] if is_plain(byte) => string.to_mut().extend_from_slice(self.take_while(is_plain)),
                 // RedisJSON 2 keeps the backslash.
-                [b'\\', ..] if matches!(self.dialect, Dialect::Redis7 | Dialect::Unknown) => {
+                [b'\\', ..] if self.dialect.can_be_redis_7() => {
                     return Err(Error::OtherMeaning);
                 }
                 [b'\\', byte, ..] if !is_plain(byte) => {

@@ -170,7 +170,7 @@ impl<'d> Search<'d> {
             visit(value, location);
             return self.spend(bytes / 16);
         };
-        if self.dialect != Dialect::Redis8 && !has_same_meaning(steps, value, self.dialect) {
+        if !self.dialect.has_same_paths() && !has_same_meaning(steps, value, self.dialect) {
             return Err(Error::OtherMeaning);
         }
         let Some(container) = value.as_container() else { return Ok(()) };
