@@ -8,7 +8,7 @@
 //! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
 //! it acknowledges only writes that it has. Its clients can still read.
 //!
-//! A JSON write with another meaning does not stop a replica. Only its result is unknown, and a full sync brings it.
+//! A JSON write with another meaning causes a full sync instead of a stop, because only its result is unknown.
 
 use cairn_json::Error;
 
@@ -92,14 +92,15 @@ pub fn reaction_to<'f>(failures: &'f [CommandFailure], config: &Config) -> Optio
     if let Some(temporary) = failures.iter().find(|failure| failure.cause == FailureCause::ServerState) {
         return Some((Reaction::Retry, temporary));
     }
-    let lasting = failures.iter().find(|failure| failure.cause != FailureCause::OtherMeaning);
+    // The later failures of a transaction can result from the first one.
+    let first = failures.first()?;
     let reaction = match config.propagation_error_behavior {
         PropagationError::Ignore => Reaction::Ignore,
-        PropagationError::Stop if lasting.is_none() => Reaction::FullSync,
+        PropagationError::Stop if first.cause == FailureCause::OtherMeaning => Reaction::FullSync,
         PropagationError::Panic | PropagationError::PanicOnReplicas if config.replica_read_only => Reaction::Exit,
         PropagationError::Stop | PropagationError::Panic | PropagationError::PanicOnReplicas => Reaction::Stop,
     };
-    Some((reaction, lasting.or(failures.first())?))
+    Some((reaction, first))
 }
 
 #[cfg(test)]
@@ -128,15 +129,16 @@ mod tests {
     }
 
     #[test]
-    fn a_full_sync_follows_if_it_mends_all_failures() {
-        let failures = [FailureCause::OtherMeaning, FailureCause::Command].map(|cause| CommandFailure {
+    fn a_full_sync_follows_if_the_first_failure_is_another_meaning() {
+        let mut failures = [FailureCause::OtherMeaning, FailureCause::Command].map(|cause| CommandFailure {
             is_about_index: false,
             text: String::new(),
             cause,
             may_have_changed: false,
         });
-        assert_eq!(reaction_to(&failures[..1], &Config::default()), Some((Reaction::FullSync, &failures[0])));
-        assert_eq!(reaction_to(&failures, &Config::default()), Some((Reaction::Stop, &failures[1])));
+        assert_eq!(reaction_to(&failures, &Config::default()), Some((Reaction::FullSync, &failures[0])));
+        failures.reverse();
+        assert_eq!(reaction_to(&failures, &Config::default()), Some((Reaction::Stop, &failures[0])));
     }
 
     #[test]

@@ -62,7 +62,7 @@ def has_deleted_each_once(redis, path, before, reply, after):
 def is_known_difference(redis, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
-    name, key, *arguments = command
+    name, _, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
     is_double_delete = name in DELETES and arguments[0].count("..") > 1 and before != b"$-1\r\n"
@@ -80,8 +80,6 @@ def is_known_difference(redis, command, replies, documents):
         or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
         # Inside an array of numbers, Redis has another error for a result that is not a number.
         or (replies == NOT_A_NUMBER_ERRORS and of_redis == of_cairn == before and ARRAY_OF_NUMBERS.search(before))
-        # If a call has two faults, the servers can report different ones.
-        or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)

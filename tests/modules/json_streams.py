@@ -24,6 +24,9 @@ PLAIN_PATH = re.compile(r'\$?(\.?[a-f\d-]+|\["[a-f\d-]+"\]|\[\d\])*')
 DIFFERENCES_MAX = 12
 # Redis can take the member `a,b` for a part of the member `a`.
 NAMES = [*json_commands.NAMES, "a,b"]
+# Redis 8 stores each of these arrays in a narrow type.
+HALF_FLOATS = [0.5, 1.5]
+TYPED_ARRAYS = [HALF_FLOATS, [7], [2**63 - 1, 1]]
 
 
 def document(server, command):
@@ -54,6 +57,7 @@ def can_fail(command, before):
         not PLAIN_PATH.fullmatch(path)
         or repeats_key(command)
         or (name.startswith("JSON.NUM") and is_large)
+        or (name.startswith("JSON.NUM") and path.endswith("]") and json.dumps(HALF_FLOATS).encode() in before)
         or (name == "JSON.ARRTRIM" and min(map(int, arguments)) < 0)
         or (name == "JSON.ARRINSERT" and int(arguments[0]) < 0)
         or (name == "JSON.CLEAR" and path not in ("$", "."))
@@ -124,7 +128,8 @@ def random_writes(arguments, name):
         is_harmful = name == "valkey-json" and ".." in "".join(paths_of(command))
         if command[1] == KEY and not READS.match(command[0]) and not is_harmful:
             names = random.sample(NAMES, random.randrange(1, len(NAMES)))
-            yield json.dumps({name: json_commands.value(random) for name in names}), command
+            members = {name: json_commands.value(random) for name in names}
+            yield json.dumps({random.choice(NAMES): random.choice(TYPED_ARRAYS), **members}), command
 
 
 def main():

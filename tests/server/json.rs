@@ -195,6 +195,8 @@ fn a_replica_with_redis_gets_the_result_of_a_write_that_can_differ_there() {
         ("JSON.NUMINCRBY k $.list[-1] 1", "$.list[-1]", "3"),
         ("JSON.CLEAR k .list[0]", "$.list[0]", "0"),
         ("JSON.MERGE k $.list[1] {}", "$.list[1]", "{}"),
+        ("JSON.SET k $.list[1] {}", "$.list[1]", "{}"),
+        ("JSON.ARRPOP k $.list\nJSON.SET k $.list[0] {}", "$.list", "[{}]"),
         ("JSON.ARRAPPEND k $.map.b 1 2", "$.map.b", "[1,2]"),
         ("JSON.MSET other $ 1 k $.map.* 0", "$.map", r#"{"a":0,"b":0}"#),
         ("JSON.MSET k $.map [] k $.map.a 2", "$", r#"{"list":[1,2],"map":[]}"#),

@@ -13,7 +13,7 @@ pub enum Dialect {
     Redis7,
     /// valkey-json.
     Valkey,
-    /// Any of the last three. An append-only file does not always show its server.
+    /// Redis 8, RedisJSON 2 or valkey-json. An append-only file does not always show its server.
     Unknown,
 }
 
@@ -32,8 +32,17 @@ impl Dialect {
 
     /// Returns true if each path selects the same values as in Cairn.
     #[inline]
-    pub fn has_same_paths(self) -> bool {
+    pub(crate) fn has_same_paths(self) -> bool {
         matches!(self, Dialect::Cairn | Dialect::Redis8)
+    }
+
+    /// Returns true if JSON.DEL removes the key together with the last item of its root.
+    pub fn removes_empty_root(self) -> bool {
+        matches!(self, Dialect::Cairn | Dialect::Redis8)
+    }
+
+    pub(crate) fn can_be_redis_8(self) -> bool {
+        matches!(self, Dialect::Redis8 | Dialect::Unknown)
     }
 
     pub(crate) fn can_be_redis_7(self) -> bool {

@@ -5,10 +5,10 @@
 //! another one and a comma. So it takes the member `a,b` for a part of the member `a`. RedisJSON 2.8 needs no comma, and
 //! takes the element 10 for a part of the element 1.
 //!
-//! The texts can be much larger than the document, so only their hashes are compared. A collision does no harm: it
-//! reports a write that has the same meaning.
+//! The texts can be much larger than the document, so only their hashes are compared. A collision changes no
+//! data. It causes a needless full sync, or a failed import.
 
-use crate::{Dialect, Location, Value};
+use crate::{Container, Dialect, Location, Value};
 
 /// The constants of the hash function FNV-1a.
 const EMPTY_HASH: u64 = 0xcbf2_9ce4_8422_2325;
@@ -16,10 +16,11 @@ const PRIME: u64 = 0x0100_0000_01b3;
 
 /// Returns true if a server with this dialect can skip one of the locations. They must be in the order of the
 /// document, and none may be inside another one.
-pub(crate) fn can_skip(root: Value<'_>, locations: &[Location], dialect: Dialect) -> bool {
-    if locations.len() < 2 || dialect == Dialect::Cairn {
+pub(crate) fn can_skip(root: Value<'_>, locations: impl FnOnce() -> Vec<Location>, dialect: Dialect) -> bool {
+    if !dialect.can_be_redis_8() && !dialect.can_be_redis_7() {
         return false;
     }
+    let locations @ [_, _, ..] = &locations()[..] else { return false };
     let mut whole_texts = Vec::with_capacity(locations.len());
     for_each_prefix(root, locations, 0, EMPTY_HASH, &mut |hash, next| {
         whole_texts.extend(next.is_none().then_some(hash))
@@ -31,6 +32,14 @@ pub(crate) fn can_skip(root: Value<'_>, locations: &[Location], dialect: Dialect
         is_found |= is_compared && whole_texts.binary_search(&hash).is_ok();
     });
     is_found
+}
+
+/// Returns the name of a member, or the digits of the index of an element.
+pub(crate) fn step_text<'t>(container: Container<'t>, index: usize, digits: &'t mut itoa::Buffer) -> &'t [u8] {
+    match container.is_object() {
+        true => container.sequence_from(index).next_member().expect("the member exists").0,
+        false => digits.format(index).as_bytes(),
+    }
 }
 
 /// Calls `visit` with the hash of each prefix of each text, and with the byte after this prefix. All locations lead
@@ -46,10 +55,7 @@ fn for_each_prefix(
     let separator = (depth > 0).then_some(&b',');
     for group in locations.chunk_by(|one, other| one[depth] == other[depth]) {
         let (index, mut digits) = (group[0][depth] as usize, itoa::Buffer::new());
-        let step = match container.is_object() {
-            true => container.sequence_from(index).next_member().expect("the member exists").0,
-            false => digits.format(index).as_bytes(),
-        };
+        let step = step_text(container, index, &mut digits);
         let hash = separator.into_iter().chain(step).fold(hash, |hash, &byte| {
             visit(hash, Some(byte));
             (hash ^ u64::from(byte)).wrapping_mul(PRIME)

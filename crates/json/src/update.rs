@@ -1,7 +1,7 @@
 //! The changes that commands make. Each finds and checks all its targets first, so an error changes nothing.
 //!
-//! Deeper targets change first, except in a merge. So no change moves a target that is still to change. If a path selects a value twice,
-//! the value changes twice.
+//! Deeper targets change first, so a change never moves a later target. A merge uses the opposite order. If a path
+//! selects a value twice, the value changes twice.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,10 +11,11 @@ use smallvec::SmallVec;
 use crate::edit::{Edit, edit_document};
 use crate::packed::{self, FALSE, TRUE};
 use crate::path::from_end;
-use crate::skipped_targets::can_skip;
+use crate::skipped_targets::{can_skip, step_text};
 use crate::values::Values;
 use crate::{
-    Container, Dialect, Document, Error, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path, Value, View,
+    Container, Dialect, Document, Error, FloatWidth, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path,
+    Value, View,
 };
 
 /// One result for each selected value. It is `None` if the value has the wrong type.
@@ -60,17 +61,21 @@ impl<F> Targets<F> {
         Ok(targets)
     }
 
+    /// Returns the locations in the order of the document.
+    fn sorted(&self) -> Vec<Location> {
+        let mut locations: Vec<Location> = self.found.iter().map(|(_, location, _)| location.clone()).collect();
+        locations.sort_unstable();
+        locations
+    }
+
     /// Returns true if a target is selected twice, or is inside another one.
     fn overlap(&self) -> bool {
-        let mut locations: Vec<&Location> = self.found.iter().map(|(_, location, _)| location).collect();
-        locations.sort_unstable();
-        locations.windows(2).any(|pair| pair[1].starts_with(pair[0]))
+        self.sorted().windows(2).any(|pair| pair[1].starts_with(&pair[0]))
     }
 
     /// Returns the locations in the order of the document, without duplicates and without those inside another one.
     fn outermost(&self) -> Vec<Location> {
-        let mut locations: Vec<Location> = self.found.iter().map(|(_, location, _)| location.clone()).collect();
-        locations.sort_unstable();
+        let mut locations = self.sorted();
         locations.dedup_by(|location, earlier| location.starts_with(earlier));
         locations
     }
@@ -205,9 +210,8 @@ impl<'a> Assignment<'a> {
         limits: &Limits,
     ) -> Result<Option<Self>, Error> {
         let found = Assignment::find(root, path, new, condition, limits)?;
-        let several = found.as_ref().map(|found| &found.targets).filter(|targets| targets.found.len() > 1);
-        if limits.dialect != Dialect::Cairn
-            && several.is_some_and(|targets| can_skip(root, &targets.outermost(), limits.dialect))
+        if !path.is_static()
+            && found.as_ref().is_some_and(|it| can_skip(root, || it.targets.outermost(), limits.dialect))
         {
             return Err(Error::OtherMeaning);
         }
@@ -346,10 +350,7 @@ fn as_index(name: &[u8]) -> Option<usize> {
 fn find_again(mut old: Value<'_>, location: &[u32], mut new: Value<'_>) -> Option<Location> {
     let step = |&index: &u32| {
         let (before, now, mut digits) = (old.as_container()?, new.as_container()?, itoa::Buffer::new());
-        let (text, item) = match before.is_object() {
-            true => before.sequence_from(index as usize).next_member()?,
-            false => (digits.format(index).as_bytes(), before.get(index as usize)?),
-        };
+        let (text, item) = (step_text(before, index as usize, &mut digits), before.get(index as usize)?);
         let found = match now.is_object() {
             true => now.find(text)?,
             false => as_index(text).and_then(|index| Some((index, now.get(index)?)))?,
@@ -388,9 +389,8 @@ fn repeats_element(root: Value<'_>, targets: &Targets<()>, outermost: &[Location
     if targets.found.len() == outermost.len() {
         return false;
     }
-    let mut all: Vec<&Location> = targets.found.iter().map(|(_, location, ())| location).collect();
-    all.sort_unstable();
-    let mut repeated = all.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
+    let all = targets.sorted();
+    let mut repeated = all.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
     repeated.any(|location| {
         outermost.binary_search(location).is_ok() && !container_at(root, &location[..location.len() - 1]).is_object()
     })
@@ -401,7 +401,7 @@ pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> 
     assert!(!path.is_root(), "the owner of a document removes it");
     let targets = Targets::find(document.root(), path, limits, |_| Some(()))?;
     let mut locations = targets.outermost();
-    if can_skip(document.root(), &locations, limits.dialect)
+    if can_skip(document.root(), || locations.clone(), limits.dialect)
         || limits.dialect == Dialect::Redis8 && repeats_element(document.root(), &targets, &locations)
     {
         return Err(Error::OtherMeaning);
@@ -498,25 +498,51 @@ pub fn calculate<E: From<Error>>(
     limits: &Limits,
 ) -> Result<Results<Number>, E> {
     let mut targets = Targets::find(document.root(), path, limits, |value| value.as_number())?;
+    if targets.found.is_empty() {
+        return Ok(targets.change(|_, number, _| *number));
+    }
     // The other servers accept an overflow, and their results differ.
-    let apply = |number: Number, operand| {
-        let is_own = limits.dialect.has_same_paths();
+    let (operand, is_own) = (operand()?, limits.dialect == Dialect::Cairn);
+    let apply = |number: Number| {
         number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning })
     };
     if let [(_, _, number)] = &mut targets.found[..] {
-        *number = apply(*number, operand()?)?;
-    } else if !targets.found.is_empty() {
-        let (operand, mut latest) = (operand()?, BTreeMap::new());
+        *number = apply(*number)?;
+    } else {
+        let mut latest = BTreeMap::new();
         for (_, location, number) in &mut targets.found {
             let latest = latest.entry(&location[..]).or_insert(*number);
-            *latest = apply(*latest, operand)?;
+            *latest = apply(*latest)?;
             *number = *latest;
         }
+    }
+    if limits.dialect.can_be_redis_8() && can_round(document.root(), &targets, operand) {
+        return Err(Error::OtherMeaning.into());
     }
     Ok(targets.change(|location, number, _| {
         replace_number(document, location, *number);
         *number
     }))
+}
+
+/// Returns true if Redis 8 can have another result for one of the `targets`, which have their new values. It stores an
+/// array of numbers in the narrowest type that fits all elements, and calculates in this type.
+#[cold]
+fn can_round(root: Value<'_>, targets: &Targets<Number>, operand: Number) -> bool {
+    let fits = |width: FloatWidth, number: Number| width.round(number.to_f64()) == number.to_f64();
+    let mut widths_by_parent = BTreeMap::new();
+    targets.found.iter().any(|(_, location, result)| {
+        let Some((&index, parent)) = location.split_last() else { return false };
+        let Some(array) = value_at(root, parent).as_array() else { return false };
+        let is_array_of = |width: &FloatWidth| {
+            array.values().all(|it| matches!(it.as_number(), Some(number @ Number::Float(_)) if fits(*width, number)))
+        };
+        let widths: &mut Vec<FloatWidth> = widths_by_parent.entry(parent).or_insert_with(|| {
+            [FloatWidth::F16, FloatWidth::BF16, FloatWidth::F32].into_iter().filter(is_array_of).collect()
+        });
+        matches!(array.get(index as usize).and_then(Value::as_number), Some(Number::Unsigned(_)))
+            || widths.iter().any(|width| !fits(*width, operand) || !fits(*width, *result))
+    })
 }
 
 /// Appends to strings, and returns their new lengths in bytes. `text` is called only if the path selects a string.

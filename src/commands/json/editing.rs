@@ -3,10 +3,11 @@
 //! A write is usually its own effect. But Redis has other results for some writes, depending on the release of its
 //! module and on how it has stored an array. While a Redis is a replica, the effect of such a write is its result.
 
-use cairn_json::{Dialect, Limits, Path, text};
+use cairn_json::{Dialect, Error, Limits, Path, text};
 
-use super::{OTHER_TYPE, limits, parse_path};
+use super::{DEFAULT_PATH, OTHER_TYPE, limits};
 use crate::config::special_values::KeyspaceEvents;
+use crate::engine::propagation::effect::Effect;
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -17,34 +18,45 @@ pub(super) fn exists(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
     Ok(cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some())
 }
 
-/// Parses the path of a write. As in Redis, a missing key takes precedence over an invalid path. So the result is then
-/// some path below the root.
+/// Parses the path of a write. If the path is invalid and the key is missing, returns `.*` or `$.*`. Then the caller
+/// replies for a missing key, as Redis does.
 #[inline]
 pub(super) fn parse_write_path<'p>(
     cx: &mut Cx<'_>,
     key: &[u8],
     text: Option<&&'p [u8]>,
 ) -> Result<Path<'p>, ReplyError> {
-    parse_path(cx, text).or_else(|error| if exists(cx, key)? { Err(error) } else { parse_path(cx, Some(&&b"$.*"[..])) })
+    let text = text.copied().unwrap_or(DEFAULT_PATH);
+    Path::parse(text, &limits(cx)).or_else(|error| {
+        if error == Error::NotUtf8 || exists(cx, key)? {
+            return Err(error.into());
+        }
+        Ok(Path::parse(if Path::is_legacy_text(text) { b".*" } else { b"$.*" }, &Limits::CLIENT)?)
+    })
 }
 
-/// Returns true if a Redis gets the effects of this client. A replica passes on the commands of its primary instead.
-#[inline]
-pub(super) fn has_redis_replica(cx: &Cx<'_>) -> bool {
-    cx.engine().is_avoided(Feature::JsonPaths) && cx.session.relay_buffer.is_none()
+/// The forms in which replicas can get a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Propagation {
+    Command,
+    Result,
 }
 
-/// Must be called for a write that can have another result in Redis. Returns true if its effect must be its result.
-/// Otherwise no Redis may get this part of the stream, unless another Redis or Valkey has written it.
-pub(super) fn must_send_result(cx: &Cx<'_>) -> bool {
-    let must_send = has_redis_replica(cx);
-    if !must_send && (cx.session.relay_buffer.is_none() || limits(cx).dialect == Dialect::Cairn) {
+/// Must be called for a write that can have another result in Redis. If the replicas get the command, records that no
+/// Redis may get this part of the stream. The commands of a primary that is no Cairn are exempt.
+pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
+    // A replica passes on the commands of its primary, not their effects.
+    let is_relayed = cx.session.relay_buffer.is_some();
+    if !is_relayed && cx.engine().is_avoided(Feature::JsonPaths) {
+        return Propagation::Result;
+    }
+    if !is_relayed || limits(cx).dialect == Dialect::Cairn {
         cx.engine().on_newer_write(Feature::JsonPaths);
     }
-    must_send
+    Propagation::Command
 }
 
-/// Adds a JSON.SET to the effect. It has a value that contains all changes of a write with this path.
+/// Adds a JSON.SET to the effect, with the value at the plain prefix of `path`.
 #[cold]
 pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     let root = root_of(cx.keyspace.found_entry(key).expect("the write has changed the key"));
@@ -53,12 +65,19 @@ pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>)
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
 }
 
-/// Must be called after JSON.MERGE, JSON.CLEAR or arithmetic has changed a document. For an element of an array of
-/// numbers, Redis 8.8 fails or rounds.
-#[inline]
-pub(super) fn after_change_in_place(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
-    if path.is_plain() && path.ends_with_index() && must_send_result(cx) {
+/// Like [`protect_redis_replicas`], for a write with one path. Also sets the effect, unless this is done.
+pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
+    if cx.keyspace.effect == Effect::Verbatim && protect_redis_replicas(cx) == Propagation::Result {
         add_result_to_effect(cx, key, path);
+    }
+}
+
+/// Must be called after a write has replaced the value at `path`. If it was an element of an array of numbers, Redis 8.8
+/// can fail, round or crash.
+#[inline]
+pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
+    if path.ends_with_index() {
+        protect_or_send_result(cx, key, path);
     }
 }
 
@@ -79,8 +98,8 @@ pub(super) fn edit<R>(
     });
     let Some((has_changed, result)) = outcome.map_err(|_| OTHER_TYPE)?.transpose()? else { return Ok(None) };
     if has_changed {
-        if !path.is_plain() && must_send_result(cx) {
-            add_result_to_effect(cx, key, path);
+        if !path.is_plain() {
+            protect_or_send_result(cx, key, path);
         }
         after_change(cx, key, event);
     }

@@ -14,7 +14,7 @@ mod set;
 mod tests;
 mod write;
 
-use cairn_json::{Error, Limits, Path, Value};
+use cairn_json::{Error, Limits, Value};
 pub use get::{get, mget, resp};
 pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
 pub use mset::mset;
@@ -54,11 +54,6 @@ fn limits(cx: &Cx<'_>) -> Limits {
     let is_from_primary = cx.session.relay_buffer.is_some();
     let dialect = if is_from_primary { cx.engine().json_dialect_of_stream() } else { cx.session.json_dialect };
     Limits { dialect, ..Limits::ACCEPTED }
-}
-
-#[inline]
-fn parse_path<'p>(cx: &Cx<'_>, text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
-    Ok(Path::parse(text.copied().unwrap_or(DEFAULT_PATH), &limits(cx))?)
 }
 
 fn parse_index(text: &[u8]) -> Result<i64, ReplyError> {

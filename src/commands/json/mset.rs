@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use cairn_json::update::{self, Assignment, Combined, Condition};
 use cairn_json::{Document, Error, Limits, Parsed, Path};
 
-use super::editing::{add_result_to_effect, after_change, must_send_result, parse_write_path};
+use super::editing::{Propagation, add_result_to_effect, after_change, parse_write_path, protect_redis_replicas};
 use super::set::{NOT_AT_ROOT, set_root};
-use super::{OTHER_TYPE, limits, parse_path};
+use super::{OTHER_TYPE, limits};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -21,13 +21,13 @@ struct Triple<'a> {
     arguments: &'a [&'a [u8]; 3],
     path: Path<'a>,
     new: Parsed,
-    /// True if the path has a place in the old document.
+    /// True if the path selects a value of the old document, or names a new member of one of its objects.
     has_place: bool,
 }
 
 /// JSON.MSET key path value [key path value ...]
 ///
-/// A key is skipped if none of its paths has a place in its old document.
+/// A key is skipped if none of its triples [has a place](Triple::has_place).
 pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (all, []) = args[1..].as_chunks() else { return Err(ReplyError::wrong_arity(&cx.command.full_name)) };
     cx.engine().check_newer_write(Feature::Json, cx.session)?;
@@ -40,9 +40,9 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     by_key.retain(|triples| triples.iter().any(|triple| triple.has_place));
     let all_combined: Vec<_> = by_key.iter().map(|triples| combine(cx, triples)).collect::<Result<_, _>>()?;
-    let is_plain =
-        all_combined.iter().all(Option::is_none) && by_key.iter().flatten().all(|triple| triple.path.is_plain());
-    let sends_results = !is_plain && must_send_result(cx);
+    let can_differ_in_redis = all_combined.iter().any(Option::is_some)
+        || by_key.iter().flatten().any(|Triple { path, .. }| !path.is_plain() || path.ends_with_index());
+    let sends_results = can_differ_in_redis && protect_redis_replicas(cx) == Propagation::Result;
     for (triples, combined) in by_key.iter().zip(all_combined) {
         let key = triples[0].arguments[0];
         match &combined {
@@ -53,7 +53,7 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             None => triples.iter().try_for_each(|triple| apply(cx, triple))?,
         }
         if sends_results && combined.is_some() {
-            add_result_to_effect(cx, key, &parse_path(cx, None)?);
+            add_result_to_effect(cx, key, &Path::parse(b"$", &Limits::CLIENT)?);
         } else if sends_results {
             triples.iter().for_each(|triple| add_result_to_effect(cx, key, &triple.path));
         } else if by_key.len() < all.len() {

@@ -1,9 +1,9 @@
 //! The handlers of JSON.SET and JSON.MERGE, which can create a document.
 
 use cairn_json::update::{Assignment, Condition};
-use cairn_json::{Document, FloatWidth, Parsed, Value, text};
+use cairn_json::{Document, Error, FloatWidth, Parsed, Value, text};
 
-use super::editing::{after_change, after_change_in_place, edit, exists, parse_write_path};
+use super::editing::{after_change, after_replacing, edit, exists, parse_write_path};
 use super::{OTHER_TYPE, limits};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -48,6 +48,12 @@ pub(super) fn set_root(cx: &mut Cx<'_>, key: &[u8], new: Value<'_>, event: &'sta
     Ok(())
 }
 
+/// As in Redis, a key of another type takes precedence over an invalid value.
+#[cold]
+fn value_error(cx: &mut Cx<'_>, key: &[u8], error: Error) -> ReplyError {
+    exists(cx, key).err().unwrap_or_else(|| error.into())
+}
+
 fn reply_ok_or_null(cx: &mut Cx<'_>, has_changed: bool) -> CommandResult {
     if has_changed {
         cx.reply.ok()
@@ -60,7 +66,8 @@ fn reply_ok_or_null(cx: &mut Cx<'_>, has_changed: bool) -> CommandResult {
 /// JSON.SET key path value [NX | XX] [FPHA FP16 | BF16 | FP32 | FP64] [FORMAT JSON | STRING]
 pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, width)) = (args[1], limits(cx), parse_options(cx, &args[4..], true)?);
-    let (new, path) = (Parsed::with_width(args[3], width, &limits)?, parse_write_path(cx, key, args.get(2))?);
+    let new = Parsed::with_width(args[3], width, &limits).map_err(|error| value_error(cx, key, error))?;
+    let path = parse_write_path(cx, key, args.get(2))?;
     let has_changed = if !path.is_root() {
         let outcome = edit(cx, (key, &path), "json.set", |document, limits| {
             let places = Assignment::find_for_set(document.root(), &path, &new, condition, limits)?;
@@ -79,6 +86,9 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else {
         false
     };
+    if has_changed {
+        after_replacing(cx, key, &path);
+    }
     // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.
     if has_changed && width.is_some() && cx.keyspace.effect == Effect::Verbatim {
         cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.SET", key, args[2], &text::of(new.value())]);
@@ -89,7 +99,8 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// JSON.MERGE key path value [FORMAT JSON | STRING]
 pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, _)) = (args[1], limits(cx), parse_options(cx, &args[4..], false)?);
-    let (patch, path) = (Parsed::new(args[3], &limits)?, parse_write_path(cx, key, args.get(2))?);
+    let patch = Parsed::new(args[3], &limits).map_err(|error| value_error(cx, key, error))?;
+    let path = parse_write_path(cx, key, args.get(2))?;
     let outcome = edit(cx, (key, &path), "json.merge", |document, limits| {
         let places = Assignment::find(document.root(), &path, &patch, condition, limits)?;
         let has_changed = places.map(|places| places.merge(document, limits)).transpose()?.is_some();
@@ -101,7 +112,7 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         None => return Err(NOT_AT_ROOT),
     };
     if has_changed {
-        after_change_in_place(cx, key, &path);
+        after_replacing(cx, key, &path);
     }
     reply_ok_or_null(cx, has_changed)
 }

@@ -112,6 +112,26 @@ fn a_write_of_redis_8_fails_if_redis_removes_an_element_twice_or_skips_a_member(
 }
 
 #[test]
+fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
+    let mut server = TestServer::new();
+    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Redis8);
+    for (array, operand, differs) in [
+        ("[0.5,1.5]", "0.1", true),
+        ("[0.5,1.5]", "4096", true),
+        ("[0.5,1.5]", "2", false),
+        ("[0.5,0.1]", "0.1", false),
+        ("[0.5,null]", "0.1", false),
+        ("[1,2]", "0.1", false),
+        ("[9223372036854775807,1]", "1", true),
+    ] {
+        run(&mut server, &format!("JSON.SET k $ {array}"));
+        let reply = run(&mut server, &format!("JSON.NUMINCRBY k $[0] {operand}"));
+        assert_eq!(reply.contains("another meaning"), differs, "{array} {operand}");
+        assert_eq!(document(&mut server, "k") == array, differs);
+    }
+}
+
+#[test]
 fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
     let mut server = TestServer::new();
     (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Redis7);

@@ -3,9 +3,7 @@
 use cairn_json::update::{self, Results};
 use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
 
-use super::editing::{
-    add_result_to_effect, after_change, after_change_in_place, edit, exists, has_redis_replica, parse_write_path,
-};
+use super::editing::{after_change, after_replacing, edit, exists, parse_write_path, protect_or_send_result};
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, limits, parse_index};
 use crate::engine::propagation::effect::Effect;
@@ -67,7 +65,7 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             Ok((count > 0, (count, count > 0 && document.root().as_container().is_some_and(|root| root.is_empty()))))
         });
         let (count, is_empty) = outcome?.unwrap_or_default();
-        let removes_key = is_empty && limits(cx).dialect.has_same_paths();
+        let removes_key = is_empty && limits(cx).dialect.removes_empty_root();
         // These effects have the same result in each dialect.
         if removes_key {
             cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.DEL", key, b"$"]);
@@ -98,7 +96,7 @@ pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     });
     let count = count?.ok_or(NO_KEY)?;
     if count > 0 {
-        after_change_in_place(cx, args[1], &path);
+        after_replacing(cx, args[1], &path);
     }
     write_length(&mut cx.reply, count);
     Ok(())
@@ -144,7 +142,7 @@ fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'stati
         update::calculate(document, &path, operator, operand, limits)
     })?;
     if let [Some(_)] = results[..] {
-        after_change_in_place(cx, args[1], &path);
+        after_replacing(cx, args[1], &path);
     }
     if cx.reply.protocol == Protocol::Resp3 {
         write_each(&mut cx.reply, results.into_iter(), write_number);
@@ -199,8 +197,8 @@ fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]],
         Ok(update::insert(document, &path, index, &new, limits)?)
     })?;
     // Redis 8.8 crashes if an emptied array of numbers gets another kind of value.
-    if results[..] == [Some(values.len())] && path.is_plain() && has_redis_replica(cx) {
-        add_result_to_effect(cx, args[1], &path);
+    if results[..] == [Some(values.len())] {
+        protect_or_send_result(cx, args[1], &path);
     }
     reply_results(cx, &path, results, NO_ARRAY, write_length)
 }

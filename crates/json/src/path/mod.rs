@@ -121,10 +121,15 @@ impl Path<'_> {
         matches!(self.steps.last(), Some(Step::Index(_)))
     }
 
-    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects.
+    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects. It does not
+    /// end with the only element of an array. Redis 8.8 crashes if such a number is replaced by another kind of value.
     pub fn plain_prefix<'d>(&self, root: Value<'d>) -> Option<(Vec<u8>, Value<'d>)> {
-        let (text, step_count) = self.plain_text();
-        Some((text, select::locate(&self.steps[..step_count], root)?.0))
+        let (mut text, ends) = self.plain_text();
+        let value_after = |count: usize| Some(select::locate(&self.steps[..count], root)?.0);
+        let is_only_element = |count| value_after(count - 1).and_then(Value::as_array).is_some_and(|it| it.len() == 1);
+        let count = (1..=ends.len()).rfind(|count| !is_only_element(*count)).unwrap_or(0);
+        text.truncate(ends[..count].last().map_or(1, |end| *end));
+        Some((text, value_after(count)?))
     }
 
     /// Returns true if a filter has a regular expression. Ignores filters inside other filters.

@@ -47,32 +47,25 @@ impl<'p> Path<'p> {
         if parser.at < text.len() { Err(parser.error("`.`, `[` or the end of the path")) } else { Ok(path) }
     }
 
-    /// Returns the text of the longest plain start of this path, with `$`, and the number of its steps.
-    pub(super) fn plain_text(&self) -> (Vec<u8>, usize) {
+    /// Returns the text of this path with `$`, and the end of each step in its longest plain start.
+    pub(super) fn plain_text(&self) -> (Vec<u8>, Vec<usize>) {
         let start: &[u8] = match self.text {
             _ if !self.is_legacy => b"",
             [b'.', ..] => b"$",
             _ => b"$.",
         };
-        let (mut text, mut end, mut step_count) = ([start, self.text].concat(), 1, 0);
-        let mut parser = Parser {
-            text: &text,
-            at: end,
-            missing_bytes: 0,
-            nesting: 0,
-            dialect: Dialect::Cairn,
-            has_backslash: false,
-        };
-        while let Some(Step::Name(_) | Step::Index(_)) = self.steps.get(step_count) {
+        let (text, mut ends) = ([start, self.text].concat(), Vec::new());
+        let mut parser =
+            Parser { text: &text, at: 1, missing_bytes: 0, nesting: 0, dialect: Dialect::Cairn, has_backslash: false };
+        while let Some(Step::Name(_) | Step::Index(_)) = self.steps.get(ends.len()) {
             parser.accept(b".");
             parser.selector().expect("the path is valid");
             if parser.has_backslash {
                 break;
             }
-            (end, step_count) = (parser.at, step_count + 1);
+            ends.push(parser.at);
         }
-        text.truncate(end);
-        (text, step_count)
+        (text, ends)
     }
 }
 
