@@ -30,7 +30,7 @@ impl Dialect {
         }
     }
 
-    /// Returns true if each path selects the same values as in Cairn.
+    /// Returns true if each step of a path has the same meaning as in Cairn.
     #[inline]
     pub(crate) fn has_same_paths(self) -> bool {
         matches!(self, Dialect::Cairn | Dialect::Redis8)

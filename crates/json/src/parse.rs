@@ -50,9 +50,18 @@ impl Parsed {
             return Err(Error::TooLarge);
         }
         self.values.bytes.reserve(bytes.len().min(2 * BYTES_MAX) + 32);
-        let (out, depth_max) = (&mut self.values, limits.depth);
-        let mut parser =
-            Parser { text, bytes, at: 0, out, width, depth_max, deepest: self.depth, error: SyntaxError::TooDeep };
+        let (out, depth_max, shortens) = (&mut self.values, limits.depth, !limits.dialect.can_be_redis_8());
+        let mut parser = Parser {
+            text,
+            bytes,
+            at: 0,
+            out,
+            width,
+            shortens,
+            depth_max,
+            deepest: self.depth,
+            error: SyntaxError::TooDeep,
+        };
         if parser.whole().is_none() {
             let before = &bytes[..parser.at.min(bytes.len())];
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
@@ -75,6 +84,8 @@ struct Parser<'a> {
     at: usize,
     out: &'a mut Values,
     width: Option<FloatWidth>,
+    /// False if rounded numbers keep all their digits. The later writes of a Redis 8 work with these digits.
+    shortens: bool,
     depth_max: usize,
     deepest: usize,
     error: SyntaxError,
@@ -273,7 +284,7 @@ impl Parser<'_> {
         }
         for rounded in numbers {
             // Redis shows few digits only in an array that has nothing but numbers.
-            let number = if has_next { rounded } else { width.shorten(rounded) };
+            let number = if has_next || !self.shortens { rounded } else { width.shorten(rounded) };
             let text = Parsed::new(ryu::Buffer::new().format_finite(number).as_bytes(), &Limits::ACCEPTED);
             self.out.push(text.expect("the text is a float").value());
             self.end_item(open, false);

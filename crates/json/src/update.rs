@@ -516,7 +516,7 @@ pub fn calculate<E: From<Error>>(
             *number = *latest;
         }
     }
-    if limits.dialect.can_be_redis_8() && can_round(document.root(), &targets, operand) {
+    if limits.dialect.can_be_redis_8() && can_differ_in_redis_8(document.root(), &targets, operand) {
         return Err(Error::OtherMeaning.into());
     }
     Ok(targets.change(|location, number, _| {
@@ -528,7 +528,7 @@ pub fn calculate<E: From<Error>>(
 /// Returns true if Redis 8 can have another result for one of the `targets`, which have their new values. It stores an
 /// array of numbers in the narrowest type that fits all elements, and calculates in this type.
 #[cold]
-fn can_round(root: Value<'_>, targets: &Targets<Number>, operand: Number) -> bool {
+fn can_differ_in_redis_8(root: Value<'_>, targets: &Targets<Number>, operand: Number) -> bool {
     let fits = |width: FloatWidth, number: Number| width.round(number.to_f64()) == number.to_f64();
     let mut widths_by_parent = BTreeMap::new();
     targets.found.iter().any(|(_, location, result)| {
@@ -540,7 +540,9 @@ fn can_round(root: Value<'_>, targets: &Targets<Number>, operand: Number) -> boo
         let widths: &mut Vec<FloatWidth> = widths_by_parent.entry(parent).or_insert_with(|| {
             [FloatWidth::F16, FloatWidth::BF16, FloatWidth::F32].into_iter().filter(is_array_of).collect()
         });
-        matches!(array.get(index as usize).and_then(Value::as_number), Some(Number::Unsigned(_)))
+        // With an unsigned integer, the result is a float only in Cairn.
+        let inputs = [array.get(index as usize).and_then(Value::as_number), Some(operand)];
+        inputs.iter().any(|input| matches!(input, Some(Number::Unsigned(_))))
             || widths.iter().any(|width| !fits(*width, operand) || !fits(*width, *result))
     })
 }

@@ -42,8 +42,8 @@ pub(super) enum Propagation {
     Result,
 }
 
-/// Must be called for a write that can have another result in Redis. If the replicas get the command, records that no
-/// Redis may get this part of the stream. The commands of a primary that is no Cairn are exempt.
+/// Returns the form in which replicas get a write that can have another result in Redis. For a command, records that no
+/// Redis may get this part of the stream, unless a primary with Redis or Valkey has sent it.
 pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
     // A replica passes on the commands of its primary, not their effects.
     let is_relayed = cx.session.relay_buffer.is_some();
@@ -65,19 +65,28 @@ pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>)
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
 }
 
-/// Like [`protect_redis_replicas`], for a write with one path. Also sets the effect, unless this is done.
+/// Like [`protect_redis_replicas`], for a write with one path. If a Redis is a replica, makes the result the effect.
+/// Keeps an effect that is already set.
 pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     if cx.keyspace.effect == Effect::Verbatim && protect_redis_replicas(cx) == Propagation::Result {
         add_result_to_effect(cx, key, path);
     }
 }
 
-/// Must be called after a write has replaced the value at `path`. If it was an element of an array of numbers, Redis 8.8
-/// can fail, round or crash.
+/// Protects Redis replicas after a write has replaced the value at `path`, if it is an element of an array. In an array
+/// of numbers, Redis 8.8 can fail, round or crash.
 #[inline]
 pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     if path.ends_with_index() {
         protect_or_send_result(cx, key, path);
+    }
+}
+
+/// Must be called for a write that has followed the rules of its source instead of those of Cairn. After a promotion,
+/// no replica may get such a command from the stream.
+pub(super) fn note_other_rules(cx: &Cx<'_>) {
+    if cx.session.relay_buffer.is_some() {
+        cx.engine().note_inexact_copy("a JSON write of the primary has another meaning in Cairn");
     }
 }
 

@@ -1,9 +1,9 @@
 //! The handlers of JSON.SET and JSON.MERGE, which can create a document.
 
 use cairn_json::update::{Assignment, Condition};
-use cairn_json::{Document, Error, FloatWidth, Parsed, Value, text};
+use cairn_json::{Dialect, Document, Error, FloatWidth, Parsed, Value, text};
 
-use super::editing::{after_change, after_replacing, edit, exists, parse_write_path};
+use super::editing::{after_change, after_replacing, edit, exists, note_other_rules, parse_write_path};
 use super::{OTHER_TYPE, limits};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -88,6 +88,9 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     if has_changed {
         after_replacing(cx, key, &path);
+    }
+    if has_changed && width.is_some() && limits.dialect != Dialect::Cairn {
+        note_other_rules(cx);
     }
     // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.
     if has_changed && width.is_some() && cx.keyspace.effect == Effect::Verbatim {

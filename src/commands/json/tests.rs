@@ -89,13 +89,14 @@ fn effects_have_only_the_change() {
 }
 
 #[test]
-fn a_write_of_redis_8_fails_if_redis_removes_an_element_twice_or_skips_a_member() {
+fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
     let before = r#"{"l":[1,2],"m":{"a":1,"a,b":2}}"#;
     let (mut primary, mut replica) = (TestServer::new(), TestServer::new());
     (replica.session(0).is_loading_file, replica.session(0).json_dialect) = (true, Dialect::Redis8);
     run(&mut replica, &format!("JSON.SET k $ {before}"));
     for (line, after) in [
         ("JSON.DEL k $.l[0,0]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
+        ("JSON.DEL k $[?(@.*==$.l[1])]", "nil"),
         ("JSON.DEL k $.m.*", r#"{"l":[1,2],"m":{}}"#),
         ("JSON.SET k $.m.* 0", r#"{"l":[1,2],"m":{"a":0,"a,b":0}}"#),
         ("JSON.MSET k $.m.* 0 k $.l 0", r#"{"l":0,"m":{"a":0,"a,b":0}}"#),
@@ -123,12 +124,16 @@ fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
         ("[0.5,null]", "0.1", false),
         ("[1,2]", "0.1", false),
         ("[9223372036854775807,1]", "1", true),
+        ("[1,2]", "9223372036854775808", true),
     ] {
         run(&mut server, &format!("JSON.SET k $ {array}"));
         let reply = run(&mut server, &format!("JSON.NUMINCRBY k $[0] {operand}"));
         assert_eq!(reply.contains("another meaning"), differs, "{array} {operand}");
         assert_eq!(document(&mut server, "k") == array, differs);
     }
+    run(&mut server, "JSON.SET k $ [0.1] FPHA FP16");
+    assert_eq!(document(&mut server, "k"), "[0.0999755859375]");
+    assert!(run(&mut server, "JSON.NUMINCRBY k $[0] 4097").contains("another meaning"));
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use cairn_json::update::{self, Results};
 use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
 
-use super::editing::{after_change, after_replacing, edit, exists, parse_write_path, protect_or_send_result};
+use super::editing::{
+    after_change, after_replacing, edit, exists, note_other_rules, parse_write_path, protect_or_send_result,
+};
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, limits, parse_index};
 use crate::engine::propagation::effect::Effect;
@@ -71,10 +73,7 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.DEL", key, b"$"]);
         } else if is_empty {
             cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.CLEAR", key, b"$"]);
-            // After a promotion, a replica would read this write in the dialect of Cairn, and remove the key.
-            if cx.session.relay_buffer.is_some() {
-                cx.engine().note_inexact_copy("a JSON.DEL of the primary has another meaning in Cairn");
-            }
+            note_other_rules(cx);
         }
         (count, removes_key)
     };

@@ -121,8 +121,8 @@ impl Path<'_> {
         matches!(self.steps.last(), Some(Step::Index(_)))
     }
 
-    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects. It does not
-    /// end with the only element of an array. Redis 8.8 crashes if such a number is replaced by another kind of value.
+    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects. The prefix
+    /// never ends at the only element of an array. Redis 8.8 crashes if that element is a number and gets another type.
     pub fn plain_prefix<'d>(&self, root: Value<'d>) -> Option<(Vec<u8>, Value<'d>)> {
         let (mut text, ends) = self.plain_text();
         let value_after = |count: usize| Some(select::locate(&self.steps[..count], root)?.0);

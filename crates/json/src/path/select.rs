@@ -273,6 +273,17 @@ impl<'d> Search<'d> {
         current: Value<'d>,
     ) -> Result<bool, Error> {
         let (lefts, rights) = (self.values(left, current)?, self.values(right, current)?);
+        // Redis 8 cannot compare the elements of an array of numbers with the value of another path.
+        let lists_numbers = |operand: &Operand<'_>, values: &OperandValues<'_>| {
+            matches!(operand, Operand::Current(steps) | Operand::Root(steps) if !is_static(steps))
+                && values.iter().any(|(view, _)| matches!(view, View::Number(_)))
+        };
+        if self.dialect.can_be_redis_8()
+            && left.literal().or(right.literal()).is_none()
+            && (lists_numbers(left, &lefts) || lists_numbers(right, &rights))
+        {
+            return Err(Error::OtherMeaning);
+        }
         for (left, left_value) in lefts {
             for (right, right_value) in &rights {
                 let is_related =
