@@ -84,7 +84,7 @@ struct Parser<'a> {
     at: usize,
     out: &'a mut Values,
     width: Option<FloatWidth>,
-    /// False if rounded numbers keep all their digits. The later writes of a Redis 8 work with these digits.
+    /// True if rounded numbers get their shortest form. Writes from Redis 8 need all digits.
     shortens: bool,
     depth_max: usize,
     deepest: usize,

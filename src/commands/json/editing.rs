@@ -82,8 +82,8 @@ pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     }
 }
 
-/// Must be called for a write that has followed the rules of its source instead of those of Cairn. After a promotion,
-/// no replica may get such a command from the stream.
+/// Marks this replica as an inexact copy after a write that followed the rules of its primary. After a promotion,
+/// another replica would run this command by the rules of Cairn.
 pub(super) fn note_other_rules(cx: &Cx<'_>) {
     if cx.session.relay_buffer.is_some() {
         cx.engine().note_inexact_copy("a JSON write of the primary has another meaning in Cairn");

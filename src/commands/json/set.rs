@@ -89,7 +89,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if has_changed {
         after_replacing(cx, key, &path);
     }
-    if has_changed && width.is_some() && limits.dialect != Dialect::Cairn {
+    if has_changed && width.is_some_and(|width| width != FloatWidth::F64) && limits.dialect != Dialect::Cairn {
         note_other_rules(cx);
     }
     // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.

@@ -96,7 +96,8 @@ fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
     run(&mut replica, &format!("JSON.SET k $ {before}"));
     for (line, after) in [
         ("JSON.DEL k $.l[0,0]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
-        ("JSON.DEL k $[?(@.*==$.l[1])]", "nil"),
+        ("JSON.DEL k $[?(@[0]!=$.m.a)]", r#"{"l":[1,2]}"#),
+        ("JSON.DEL k $.l[?(@==$.m.a)]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
         ("JSON.DEL k $.m.*", r#"{"l":[1,2],"m":{}}"#),
         ("JSON.SET k $.m.* 0", r#"{"l":[1,2],"m":{"a":0,"a,b":0}}"#),
         ("JSON.MSET k $.m.* 0 k $.l 0", r#"{"l":0,"m":{"a":0,"a,b":0}}"#),

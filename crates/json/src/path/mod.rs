@@ -74,7 +74,11 @@ enum Operand<'p> {
     Root(Steps<'p>),
 }
 
-impl Operand<'_> {
+impl<'p> Operand<'p> {
+    fn path(&self) -> Option<&[Step<'p>]> {
+        if let Operand::Current(steps) | Operand::Root(steps) = self { Some(steps) } else { None }
+    }
+
     fn literal(&self) -> Option<View<'_>> {
         match self {
             Operand::Null => Some(View::Null),

@@ -99,6 +99,11 @@ fn child<'d>(step: &Step<'_>, value: Value<'d>) -> Option<(usize, Value<'d>)> {
     }
 }
 
+/// Returns true if the steps of an operand can end at an element of an array.
+fn can_be_element(steps: &[Step<'_>]) -> bool {
+    !matches!(steps.last(), Some(Step::Name(_)))
+}
+
 /// Returns the work to find one item of a value. Finding skips the items before it, but only within one chunk.
 #[inline(always)]
 fn work_to_find(value: Value<'_>) -> usize {
@@ -273,17 +278,10 @@ impl<'d> Search<'d> {
         current: Value<'d>,
     ) -> Result<bool, Error> {
         let (lefts, rights) = (self.values(left, current)?, self.values(right, current)?);
-        // Redis 8 cannot compare the elements of an array of numbers with the value of another path.
-        let lists_numbers = |operand: &Operand<'_>, values: &OperandValues<'_>| {
-            matches!(operand, Operand::Current(steps) | Operand::Root(steps) if !is_static(steps))
-                && values.iter().any(|(view, _)| matches!(view, View::Number(_)))
-        };
-        if self.dialect.can_be_redis_8()
-            && left.literal().or(right.literal()).is_none()
-            && (lists_numbers(left, &lefts) || lists_numbers(right, &rights))
-        {
-            return Err(Error::OtherMeaning);
-        }
+        // In Redis 8, an element of an array of numbers never equals the value of another path.
+        let can_differ_in_redis_8 = self.dialect.can_be_redis_8()
+            && relation == Relation::Equal
+            && matches!((left.path(), right.path()), (Some(one), Some(other)) if can_be_element(one) || can_be_element(other));
         for (left, left_value) in lefts {
             for (right, right_value) in &rights {
                 let is_related =
@@ -294,7 +292,9 @@ impl<'d> Search<'d> {
                         }
                         _ => self.relate(left, relation, *right)?,
                     };
-                if is_related {
+                if is_related && can_differ_in_redis_8 && matches!(left, View::Number(_)) {
+                    return Err(Error::OtherMeaning);
+                } else if is_related {
                     return Ok(true);
                 }
             }
