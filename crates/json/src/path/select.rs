@@ -278,7 +278,7 @@ impl<'d> Search<'d> {
         current: Value<'d>,
     ) -> Result<bool, Error> {
         let (lefts, rights) = (self.values(left, current)?, self.values(right, current)?);
-        // In Redis 8, an element of an array of numbers never equals the value of another path.
+        // In Redis 8, an element of an array of numbers can be unequal to the same number from another path.
         let can_differ_in_redis_8 = self.dialect.can_be_redis_8()
             && relation == Relation::Equal
             && matches!((left.path(), right.path()), (Some(one), Some(other)) if can_be_element(one) || can_be_element(other));
