@@ -8,7 +8,7 @@
 //! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
 //! it acknowledges only writes that it has. Its clients can still read.
 //!
-//! A JSON write with another meaning causes a full sync instead of a stop, because only its result is unknown.
+//! If a JSON write can give different data on the primary, the replica does not stop. It takes a full sync instead.
 
 use cairn_json::Error;
 

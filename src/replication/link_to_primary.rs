@@ -297,7 +297,7 @@ impl<C> LinkToPrimary<C> {
         self.fault = Some(fault);
     }
 
-    /// Delays the full sync that a write of the primary has made necessary.
+    /// Starts the pause before a full sync that a write of the primary has caused.
     pub fn pause_before_repair(&mut self, now_ms: u64) {
         // Free disk space does not end this pause.
         let pause = SyncPause::after(SyncFault::NotLoaded, self.repair_pause, u64::MAX);

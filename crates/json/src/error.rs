@@ -17,7 +17,7 @@ pub struct Limits {
     pub path_bytes: usize,
     /// Values that a path can visit for each byte of the document.
     pub work_per_byte: usize,
-    /// True if a path that is not static and selects nothing is no error. Other servers replicate such writes.
+    /// True if a write succeeds although its wildcard or filter selects nothing. Other servers replicate such writes.
     pub allows_empty_selection: bool,
     /// Only writes that have the same meaning in this dialect are allowed.
     pub dialect: Dialect,

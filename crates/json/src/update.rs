@@ -294,7 +294,7 @@ pub fn are_independent(root: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits:
     let conflicts = |pair: &[(Location, Option<&[u8]>)]| {
         pair[0] == pair[1] || pair[0].1.is_none() && pair[1].0.starts_with(&pair[0].0)
     };
-    // The memory of a document can grow by more than its new values, so the limit must be far away.
+    // The memory of a document can grow by more than its new values, so only half of the limit is allowed.
     bytes <= limits.bytes / 2 && !places.windows(2).any(conflicts)
 }
 
@@ -423,7 +423,7 @@ pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> 
                 |location| container.sequence_from(index_of(location)).next_member().map(|(name, _)| name.to_vec());
             let mut names: Vec<Vec<u8>> = siblings.iter().filter_map(name_of).collect();
             // The order of the removals decides the order of the other members. In Redis, names that look like indexes
-            // come last, and descend.
+            // come last, in descending order.
             names.sort_unstable();
             names.sort_by_key(|name| as_index(name).map(Reverse));
             names.iter().for_each(|name| remove_member(document, &parent, name));

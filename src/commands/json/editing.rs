@@ -1,7 +1,7 @@
 //! The steps that all JSON writes share.
 //!
-//! A write is usually its own effect. But Redis has other results for some writes, depending on the release of its
-//! module and on how it has stored an array. While a Redis is a replica, the effect of such a write is its result.
+//! Usually, replicas get the command of a write. But some commands can give different data in Redis. While a Redis is a
+//! replica, such a command is replaced by a JSON.SET with the new value.
 
 use cairn_json::{Dialect, Error, Limits, Path, text};
 
@@ -42,8 +42,8 @@ pub(super) enum Propagation {
     Result,
 }
 
-/// Returns the form in which replicas get a write that can have another result in Redis. For a command, records that no
-/// Redis may get this part of the stream, unless a primary with Redis or Valkey has sent it.
+/// Decides how replicas get a write that can give different data in Redis. If they get the command, this function also
+/// records that no Redis may receive it. It records nothing for a command that comes from Redis or Valkey.
 pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
     // A replica passes on the commands of its primary, not their effects.
     let is_relayed = cx.session.relay_buffer.is_some();
@@ -65,8 +65,8 @@ pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>)
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
 }
 
-/// Like [`protect_redis_replicas`], for a write with one path. If a Redis is a replica, makes the result the effect.
-/// Keeps an effect that is already set.
+/// Like [`protect_redis_replicas`], for a write with one path. If a Redis is a replica, sets the effect to a JSON.SET
+/// with the new value. Does nothing if the command has already set its effect.
 pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     if cx.keyspace.effect == Effect::Verbatim && protect_redis_replicas(cx) == Propagation::Result {
         add_result_to_effect(cx, key, path);

@@ -111,7 +111,7 @@ impl ReplicaRole {
         self.with_link_of(generation, |link| link.on_fault(fault));
     }
 
-    /// Delays the full sync that a write of the primary has made necessary, unless there was a newer REPLICAOF.
+    /// Starts the pause before a full sync that a write of the primary has caused. Does nothing after a new REPLICAOF.
     pub fn pause_before_repair(&self, generation: u64) {
         self.with_link_of(generation, |link| link.pause_before_repair(clock::steady_ms()));
     }

@@ -125,7 +125,7 @@ impl Path<'_> {
         matches!(self.steps.last(), Some(Step::Index(_)))
     }
 
-    /// Returns the longest start of this path that is plain, as a JSONPath, and the value that it selects. The prefix
+    /// Returns the longest plain prefix of this path, as a JSONPath, and the value that it selects. The prefix
     /// never ends at the only element of an array. Redis 8.8 crashes if that element is a number and gets another type.
     pub fn plain_prefix<'d>(&self, root: Value<'d>) -> Option<(Vec<u8>, Value<'d>)> {
         let (mut text, ends) = self.plain_text();

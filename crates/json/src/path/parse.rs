@@ -47,7 +47,8 @@ impl<'p> Path<'p> {
         if parser.at < text.len() { Err(parser.error("`.`, `[` or the end of the path")) } else { Ok(path) }
     }
 
-    /// Returns the text of this path with `$`, and the end of each step in its longest plain start.
+    /// Returns this path as a text that begins with `$`. Also returns the offset after each step, until the first step
+    /// that is not [plain](Path::is_plain).
     pub(super) fn plain_text(&self) -> (Vec<u8>, Vec<usize>) {
         let start: &[u8] = match self.text {
             _ if !self.is_legacy => b"",
