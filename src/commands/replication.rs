@@ -17,8 +17,7 @@ use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_E
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
-use crate::replication::replica_options::JSON_CAPABILITY;
-use crate::replication::replica_options::parse_unsigned;
+use crate::replication::replica_options::{JSON_CAPABILITY, JSON_RESULTS_OPTION, parse_unsigned};
 use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
 use crate::replication::takeover::{Obstacle, Takeover};
 use crate::resp::ReplyError;
@@ -92,6 +91,10 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                     let acknowledgement = cx.engine().replconf_ack_command();
                     cx.session.push_messages.extend(acknowledgement);
                 }
+                return Ok(());
+            }
+            JSON_RESULTS_OPTION if cx.session.is_connected_replica() => {
+                cx.engine().replication.replicas.older.expect_redis();
                 return Ok(());
             }
             option @ b"history" => {

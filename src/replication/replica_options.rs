@@ -19,6 +19,8 @@ const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
 /// A Cairn that has JSON documents announces this capability.
 pub const JSON_CAPABILITY: &str = "cairn-json";
+/// With this option, a connected replica asks for the results of the writes with [`Feature::JsonPaths`]. It has no reply.
+pub const JSON_RESULTS_OPTION: &[u8] = b"json-results";
 /// A Cairn that has indexes announces this capability.
 pub const SEARCH_CAPABILITY: &str = "cairn-search";
 

@@ -65,7 +65,7 @@ def is_known_difference(redis, command, replies, documents):
     name, _, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
-    is_double_delete = name in DELETES and arguments[0].count("..") > 1 and before != b"$-1\r\n"
+    is_nested_delete = name in DELETES and ".." in arguments[0] and before != b"$-1\r\n"
     has_long_float = name == "JSON.SET" and re.search(r"\d\.\d{16}", arguments[1])
     has_huge_integer = json_commands.has_huge_integer(command)
     return (
@@ -83,8 +83,8 @@ def is_known_difference(redis, command, replies, documents):
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
-        # Two descents can select an element twice. Then Redis also deletes the next one.
-        or (is_double_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
+        # Redis deletes one more element after one that is selected twice. It can miscount values inside each other.
+        or (is_nested_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
         # In an array of integers, Redis goes past the largest signed integer.
         or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
     )

@@ -4,7 +4,7 @@
     tests/modules/json_streams.py SERVER MODULES    MODULES is a folder with rejson.so, rejson-2.so and valkey-json.so
 
 Cairn also has a replica of its own. Each write must give an equal document on both, or fail. A write with a plain path
-must not fail. Then each Redis is the replica of Cairn, and must have an equal document after each write.
+must not fail. Then each Redis follows a replica of Cairn, and must have an equal document after each write.
 """
 
 import argparse
@@ -100,10 +100,15 @@ def compare(peer, middle, cairn, commands, counts):
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
 
-def compare_way_back(redis, cairn, commands, counts):
-    """Yields each difference."""
-    follow(redis, cairn)
-    wait_until("the replica is online", lambda: "state=online" in (cairn.client.info("slave0") or ""))
+def compare_way_back(redis, middle, cairn, commands, counts):
+    """Yields each difference. `middle` passes the stream on to Redis."""
+    follow(middle, cairn)
+    follow(redis, middle)
+    wait_until("the replica is online", lambda: "state=online" in (middle.client.info("slave0") or ""))
+    # The request for results goes with the first of these acknowledgements, so it arrives before the second.
+    for _ in range(2):
+        cairn.client("INCR", "count")
+        cairn.client("WAIT", 1, 0)
     for start, command in commands:
         try:
             cairn.client("JSON.SET", KEY, "$", start)
@@ -117,7 +122,7 @@ def compare_way_back(redis, cairn, commands, counts):
         if found != expected or is_refused:
             cells = (command, start, expected, "refused" if is_refused else found)
             yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
-    assert cairn.client.info("sync_full") == "1"
+    assert middle.client.info("sync_full") == "1"
 
 
 def random_writes(arguments, name):
@@ -141,14 +146,14 @@ def main():
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
     differences, options = [], ("--propagation-error-behavior", "ignore", "--repl-diskless-sync-delay", 0)
-    parts = [(name, name, compare, 2) for name in PEERS_WITH_JSON]
-    parts += [(f"back to {name}", name, compare_way_back, 1) for name in ("redis8", "redis-stack")]
-    for title, name, compare_writes, cairn_count in parts:
+    parts = [(name, name, compare) for name in PEERS_WITH_JSON]
+    parts += [(f"back to {name}", name, compare_way_back) for name in ("redis8", "redis-stack")]
+    for title, name, compare_writes in parts:
         commands, counts, found = random_writes(arguments, name), [0, 0], []
         while commands.gi_frame and len(found) < DIFFERENCES_MAX:
             with ExitStack() as servers:
                 peer = servers.enter_context(PEERS_WITH_JSON[name](arguments.modules, "--repl-diskless-sync-delay", 0))
-                cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(cairn_count)]
+                cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(2)]
                 found += islice(compare_writes(peer, *cairns, commands, counts), DIFFERENCES_MAX)
         print(f"{title}: {counts[False]} writes have run, {counts[True]} have failed")
         assert counts[False] > 2 * counts[True]

@@ -176,16 +176,22 @@ fn a_replica_without_json_is_protected() {
     check(&mut replica.client(), "DBSIZE => :0");
 }
 
-#[test]
-fn a_replica_with_redis_gets_the_result_of_a_write_that_can_differ_there() {
-    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
-    // The probe finds JSON.MERGE, so this Redis seems to have JSON. It stores each JSON.SET as a field of a hash.
-    let address = format!("127.0.0.1 {}", primary.port());
+/// The probe finds JSON.MERGE, so this Redis seems to have JSON. It stores each JSON.SET as a field of a hash.
+fn redis_replica_of(server: &Server) -> Server {
+    let address = format!("127.0.0.1 {}", server.port());
     let renames = ["--rename-command", "LSET", "JSON.MERGE", "--rename-command", "HSET", "JSON.SET"];
     let replica = Server::start_redis(&[&["--replicaof", &address], &renames[..]].concat());
     wait_for_link(&mut replica.client());
-    let mut client = primary.client();
-    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nINFO replication => contains \"path-writes\"");
+    replica
+}
+
+/// Sends a write to the primary, and waits until the Redis has it.
+fn wait_for_redis(primary: &mut Client, redis: &Server) {
+    let count = primary.run("INCR count").integer();
+    redis.client().wait_for("GET count", &Reply::bulk(&count.to_string()));
+}
+
+fn assert_gets_results(client: &mut Client, redis: &Server) {
     for (line, path, result) in [
         ("JSON.SET k $.list[?(@>1)] 0", "$.list", "[1,0]"),
         ("JSON.SET k $.list[*] [0.1] FPHA FP16", "$.list", "[[0.1],[0.1]]"),
@@ -202,10 +208,41 @@ fn a_replica_with_redis_gets_the_result_of_a_write_that_can_differ_there() {
         ("JSON.MSET k $.map [] k $.map.a 2", "$", r#"{"list":[1,2],"map":[]}"#),
     ] {
         let start = r#"JSON.SET k $ {"list":[1,2],"map":{"a":1,"b":[]}}"#;
-        check(&mut client, &format!("DEL k\n{start} => +OK\n{line}\nWAIT 1 0 => :1"));
-        assert_eq!(replica.client().run(&format!("HGET k {path}")).text(), result, "{line}");
+        check(client, &format!("DEL k\n{start} => +OK\n{line}"));
+        wait_for_redis(client, redis);
+        assert_eq!(redis.client().run(&format!("HGET k {path}")).text(), result, "{line}");
     }
+}
+
+#[test]
+fn a_replica_with_redis_gets_the_result_of_a_write_that_can_differ_there() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let mut client = primary.client();
+    check(&mut client, "JSON.SET k $ [1]\nJSON.SET k $[*] 2 => +OK\nDEL k");
+    let redis = redis_replica_of(&primary);
+    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nINFO replication => contains \"path-writes\"");
+    assert_gets_results(&mut client, &redis);
+    // A write while the link is down needs no full sync.
+    check(&mut client, "JSON.SET k $ [1,2]\nCLIENT KILL TYPE replica => :1");
+    wait_until("the link is gone", || {
+        client.info("replication", "connected_slaves") == "0" || client.info("stats", "sync_partial_ok") == "1"
+    });
+    check(&mut client, "JSON.SET k $[*] 7 => +OK");
+    redis.client().wait_for("HGET k $", &Reply::bulk("[7,7]"));
     assert_eq!(client.info("stats", "sync_full"), "1");
+}
+
+#[test]
+fn a_redis_that_follows_a_replica_gets_results_too() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let address = format!("127.0.0.1 {}", primary.port());
+    let middle = Server::start_with(&["--repl-diskless-sync-delay", "0", "--replicaof", &address]);
+    wait_for_link(&mut middle.client());
+    let (redis, mut client) = (redis_replica_of(&middle), primary.client());
+    // The request for results goes with the first of these acknowledgements, so it arrives before the second.
+    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nSET plain 2\nWAIT 1 0 => :1");
+    assert_gets_results(&mut client, &redis);
+    assert_eq!(middle.client().info("stats", "sync_full"), "1");
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub(super) enum Propagation {
 pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
     // A replica passes on the commands of its primary, not their effects.
     let is_relayed = cx.session.relay_buffer.is_some();
-    if !is_relayed && cx.engine().is_avoided(Feature::JsonPaths) {
+    if !is_relayed && cx.engine().needs_json_results() {
         return Propagation::Result;
     }
     if !is_relayed || limits(cx).dialect == Dialect::Cairn {
@@ -78,6 +78,16 @@ pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_
 #[inline]
 pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     if path.ends_with_index() {
+        protect_or_send_result(cx, key, path);
+    }
+}
+
+/// Like [`after_replacing`], for JSON.SET. This command already has the new value. So it needs another effect only for
+/// the only element of an array. No result has such a path, so a replica can pass each result on to a Redis.
+#[inline]
+pub(super) fn after_setting(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
+    let root = || root_of(cx.keyspace.found_entry(key).expect("the write has changed the key"));
+    if path.ends_with_index() && path.is_plain() && path.ends_at_only_element(root()) {
         protect_or_send_result(cx, key, path);
     }
 }

@@ -3,7 +3,7 @@
 use cairn_json::update::{Assignment, Condition};
 use cairn_json::{Dialect, Document, Error, FloatWidth, Parsed, Value, text};
 
-use super::editing::{after_change, after_replacing, edit, exists, note_other_rules, parse_write_path};
+use super::editing::{after_change, after_replacing, after_setting, edit, exists, note_other_rules, parse_write_path};
 use super::{OTHER_TYPE, limits};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -87,7 +87,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         false
     };
     if has_changed {
-        after_replacing(cx, key, &path);
+        after_setting(cx, key, &path);
     }
     if has_changed && width.is_some_and(|width| width != FloatWidth::F64) && limits.dialect != Dialect::Cairn {
         note_other_rules(cx);

@@ -7,6 +7,9 @@
 //!
 //! If it is unknown whether a replica has a feature, clients may use the feature. Its first use closes the link. The
 //! next full sync then has an RDB version that only a Redis with this feature loads.
+//!
+//! A write with [`Feature::JsonPaths`] is never refused, because the primary can send its result instead. It also does
+//! this for a Redis that has just lost its link, and for a Redis that follows one of its replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -26,12 +29,68 @@ use crate::types::features::{Feature, Features};
 const REFUSAL_MS: u64 = 3000;
 /// INFO shows a refusal for this time. A replica that keeps trying is refused again sooner.
 const REPORT_MS: u64 = 60_000;
+/// The primary sends the results of JSON writes for this time after a Redis has left, or after a replica has asked.
+const RESULTS_MS: u64 = 60_000;
 
 struct Link {
     replica: Arc<Replica>,
     missing: Features,
     /// The features that the replica lacks or may lack. A write with one of them closes the link.
     avoided: Features,
+}
+
+impl Link {
+    /// Returns an offset after which the stream has no write with [`Feature::JsonPaths`].
+    fn results_from(&self) -> Option<u64> {
+        self.replica.progress().online_offset().filter(|_| self.avoided.contains(Feature::JsonPaths))
+    }
+}
+
+/// A Redis with JSON that reads the stream or will soon do so, but has no link to this server.
+struct AbsentRedis {
+    until_ms: u64,
+    /// See [`Link::results_from`].
+    results_from: Option<u64>,
+}
+
+#[derive(Default)]
+struct Readers {
+    links: Vec<Link>,
+    absent: Option<AbsentRedis>,
+}
+
+impl Readers {
+    fn expect_redis(&mut self, results_from: Option<u64>) {
+        let earlier = self.absent.take().and_then(|absent| absent.results_from);
+        let results_from = earlier.into_iter().chain(results_from).min();
+        self.absent = Some(AbsentRedis { until_ms: clock::steady_ms() + RESULTS_MS, results_from });
+    }
+
+    fn remove(&mut self, is_match: impl Fn(&Link) -> bool) -> Vec<Link> {
+        let removed: Vec<Link> = self.links.extract_if(.., |link| is_match(link)).collect();
+        for link in removed.iter().filter(|link| link.avoided.contains(Feature::JsonPaths)) {
+            self.expect_redis(link.results_from());
+        }
+        removed
+    }
+
+    fn results_from(&self) -> Option<u64> {
+        let of_absent = self.absent.as_ref().and_then(|absent| absent.results_from);
+        self.links.iter().filter_map(Link::results_from).chain(of_absent).min()
+    }
+
+    fn avoided(&self) -> u16 {
+        let of_absent = if self.absent.is_some() { Feature::JsonPaths.bit() } else { 0 };
+        self.links.iter().fold(of_absent, |all, link| all | link.avoided.0)
+    }
+}
+
+/// The part of the stream that a replica can run.
+pub(super) struct RunnableStream {
+    /// `None` if the replica needs a full sync.
+    pub first_offset: Option<u64>,
+    /// False if the replica must not join a full sync that has already begun.
+    pub may_share_sync: bool,
 }
 
 struct Refusal {
@@ -46,29 +105,36 @@ pub struct OlderReplicas {
     written: AtomicU16,
     /// The writes of earlier processes in the stored stream. After a compaction, the log no longer shows them.
     before_start: Mutex<NewerWrites>,
-    /// The [`Features`] that any link avoids. It changes only under the lock of `links`.
+    /// The [`Features`] that any reader avoids. It changes only under the lock of `readers`.
     avoided: AtomicU16,
-    links: Mutex<Vec<Link>>,
+    readers: Mutex<Readers>,
     last_refusal: Mutex<Option<Refusal>>,
 }
 
 impl OlderReplicas {
-    /// Must be called before the replica gets a position in the stream. Sets the RDB version in `options`. Returns the
-    /// first offset from which the replica can run the stream, or `None` if it needs a new full sync.
-    pub(super) fn add(&self, replica: &Arc<Replica>, options: &mut ReplicaOptions) -> Option<u64> {
+    /// Must be called before the replica gets a position in the stream. Sets the RDB version in `options`.
+    pub(super) fn add(&self, replica: &Arc<Replica>, options: &mut ReplicaOptions) -> RunnableStream {
         let (missing, unknown) = (options.rdb_content.missing, options.unknown_features());
         let needed = Features(self.written.load(Ordering::SeqCst) & unknown.0);
         let version = needed.iter().filter_map(Feature::rdb_version).max();
         options.rdb_content.rdb_version = version;
         let still_unknown = unknown.iter().filter(|feature| feature.rdb_version() > version);
         let avoided: Features = missing.iter().chain(still_unknown).collect();
-        if !avoided.is_empty() {
-            self.change_links(|links| links.push(Link { replica: replica.clone(), missing, avoided }));
-        }
+        let results_from = self.change_readers(|readers| {
+            if !avoided.is_empty() {
+                readers.links.push(Link { replica: replica.clone(), missing, avoided });
+            }
+            readers.results_from()
+        });
         // Read `written` again: a write before this point may not have seen the link.
         let (before_start, may_lack) = (*self.before_start.lock(), missing.0 | unknown.0);
         let first_offset = if before_start.features & may_lack == 0 { 0 } else { before_start.end_offset };
-        (self.written.load(Ordering::SeqCst) & may_lack == 0).then_some(first_offset)
+        let written = self.written.load(Ordering::SeqCst) & may_lack;
+        let first_offset = match written {
+            0 => Some(first_offset),
+            _ => results_from.filter(|_| written == Feature::JsonPaths.bit()).map(|offset| offset.max(first_offset)),
+        };
+        RunnableStream { first_offset, may_share_sync: written == 0 }
     }
 
     /// Remembers the newer writes from before the restart. `stream_end` is the end of the stored stream.
@@ -82,13 +148,20 @@ impl OlderReplicas {
     }
 
     pub(super) fn remove(&self, client: &ClientHandle) {
-        self.change_links(|links| links.retain(|link| link.replica.client.id != client.id));
+        self.change_readers(|readers| readers.remove(|link| link.replica.client.id == client.id));
     }
 
-    fn change_links(&self, change: impl FnOnce(&mut Vec<Link>)) {
-        let mut links = self.links.lock();
-        change(&mut links);
-        self.avoided.store(links.iter().fold(0, |all, link| all | link.avoided.0), Ordering::SeqCst);
+    /// Called when a replica reports that a Redis with JSON follows it.
+    pub fn expect_redis(&self) {
+        self.change_readers(|readers| readers.expect_redis(None));
+    }
+
+    fn change_readers<R>(&self, change: impl FnOnce(&mut Readers) -> R) -> R {
+        let mut readers = self.readers.lock();
+        readers.absent.take_if(|absent| absent.until_ms <= clock::steady_ms());
+        let result = change(&mut readers);
+        self.avoided.store(readers.avoided(), Ordering::SeqCst);
+        result
     }
 
     /// Records that a full sync has failed, because `subject` needs a feature. Returns the reason.
@@ -120,7 +193,7 @@ impl OlderReplicas {
 
     pub fn online_without(&self, feature: Feature) -> Vec<Arc<Replica>> {
         let is_match = |link: &&Link| link.missing.contains(feature) && link.replica.progress().is_online();
-        self.links.lock().iter().filter(is_match).map(|link| link.replica.clone()).collect()
+        self.readers.lock().links.iter().filter(is_match).map(|link| link.replica.clone()).collect()
     }
 
     #[cold]
@@ -136,12 +209,15 @@ impl OlderReplicas {
 
     #[cold]
     fn close_links(&self, feature: Feature) {
-        self.change_links(|links| {
-            for Link { replica, missing, .. } in links.extract_if(.., |link| link.avoided.contains(feature)) {
+        self.change_readers(|readers| {
+            for Link { replica, missing, .. } in readers.remove(|link| link.avoided.contains(feature)) {
                 replica.client.kill();
                 let (peer, data) = (replica.client.peer.address(), feature.description());
                 let verb = if missing.contains(feature) { "cannot hold" } else { "may be too old for" };
                 tracing::warn!("Closed the link to the replica {peer}: it {verb} {data}.");
+            }
+            if let (Feature::JsonPaths, Some(absent)) = (feature, &mut readers.absent) {
+                absent.results_from = None;
             }
         });
     }
@@ -152,6 +228,15 @@ impl Engine {
     #[inline]
     pub fn is_avoided(&self, feature: Feature) -> bool {
         Features(self.replication.replicas.older.avoided.load(Ordering::Relaxed)).contains(feature)
+    }
+
+    /// Returns true if the stream must have the results of the writes with [`Feature::JsonPaths`].
+    pub fn needs_json_results(&self) -> bool {
+        // Remove an absent Redis whose time is over.
+        if self.is_avoided(Feature::JsonPaths) {
+            self.replication.replicas.older.change_readers(|_| ());
+        }
+        self.is_avoided(Feature::JsonPaths)
     }
 
     /// Fails if an online replica lacks the feature. A command must call this before it uses the feature.

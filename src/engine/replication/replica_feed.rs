@@ -68,8 +68,8 @@ impl ReplicaFeed {
             ids.clone()
         });
         let backlog = stream.backlog_info().map(|backlog| backlog.start..=backlog.end);
-        let first_known = engine.replication.replicas.older.add(&replica, &mut options);
-        let is_known = |offset| first_known.is_some_and(|first| first <= offset);
+        let runnable = engine.replication.replicas.older.add(&replica, &mut options);
+        let is_known = |offset| runnable.first_offset.is_some_and(|first| first <= offset);
         let resumed = request
             .resume_offset(&ids, backlog, stream.end())
             .and_then(|offset| if is_known(offset) { Ok(offset) } else { Err(FullSyncReason::UnknownCommands) })
@@ -93,7 +93,7 @@ impl ReplicaFeed {
                     totals.full_syncs.add(1);
                     tracing::info!("Full resync requested by replica {peer}");
                 }
-                let sync = engine.join_full_sync(&client, &options, first_known.is_some(), now_ms);
+                let sync = engine.join_full_sync(&client, &options, runnable.may_share_sync, now_ms);
                 let link = ReplicaLink::full_sync(request.command, sync.delimiter.clone(), options.rdb_only, now_ms);
                 (ReplicaProgress::full_sync(request.command, now_ms), link, Some(sync), None)
             }

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
+use cairn_json::Dialect;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -27,8 +28,10 @@ use crate::replication::link_to_primary::{
 use crate::replication::primary_start::PrimaryStart;
 use crate::replication::psync::{Exactness, SourceState};
 use crate::replication::replica::ack_command;
+use crate::replication::replica_options::JSON_RESULTS_OPTION;
 use crate::replication::rewind::RewindState;
 use crate::replication::takeover::Obstacle;
+use crate::resp::write_command;
 use crate::store::DbIndex;
 
 type Link = LinkToPrimary<Arc<ClientHandle>>;
@@ -164,9 +167,14 @@ impl ReplicaRole {
 }
 
 impl Engine {
-    /// Builds REPLCONF ACK for the primary.
+    /// Builds REPLCONF ACK for the primary. If a Redis follows this server, adds a request for [`JSON_RESULTS_OPTION`].
     pub fn replconf_ack_command(&self) -> Vec<u8> {
-        ack_command(self.feeds.replication_stream.end(), self.replication.role.durable_offset.load(Ordering::Relaxed))
+        let durable_offset = self.replication.role.durable_offset.load(Ordering::Relaxed);
+        let mut commands = ack_command(self.feeds.replication_stream.end(), durable_offset);
+        if self.needs_json_results() && self.json_dialect_of_stream() == Dialect::Cairn {
+            write_command(&mut commands, &[&b"REPLCONF"[..], JSON_RESULTS_OPTION, b"1"]);
+        }
+        commands
     }
 
     /// Returns why this replica does not follow its current primary.

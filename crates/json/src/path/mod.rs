@@ -96,6 +96,11 @@ fn is_static(steps: &[Step<'_>]) -> bool {
     steps.iter().all(|step| matches!(step, Step::Name(_) | Step::Index(_)))
 }
 
+fn is_only_element(steps: &[Step<'_>], root: Value<'_>) -> bool {
+    let parent = steps.split_last().and_then(|(_, before)| select::locate(before, root));
+    parent.and_then(|(value, _)| value.as_array()).is_some_and(|array| array.len() == 1)
+}
+
 impl Path<'_> {
     /// Returns true if the text is a dot path. Commands then reply with one value instead of all.
     pub fn is_legacy_text(text: &[u8]) -> bool {
@@ -129,11 +134,14 @@ impl Path<'_> {
     /// never ends at the only element of an array. Redis 8.8 crashes if that element is a number and gets another type.
     pub fn plain_prefix<'d>(&self, root: Value<'d>) -> Option<(Vec<u8>, Value<'d>)> {
         let (mut text, ends) = self.plain_text();
-        let value_after = |count: usize| Some(select::locate(&self.steps[..count], root)?.0);
-        let is_only_element = |count| value_after(count - 1).and_then(Value::as_array).is_some_and(|it| it.len() == 1);
-        let count = (1..=ends.len()).rfind(|count| !is_only_element(*count)).unwrap_or(0);
+        let count = (1..=ends.len()).rfind(|count| !is_only_element(&self.steps[..*count], root)).unwrap_or(0);
         text.truncate(ends[..count].last().map_or(1, |end| *end));
-        Some((text, value_after(count)?))
+        Some((text, select::locate(&self.steps[..count], root)?.0))
+    }
+
+    /// Returns true if the last step selects from an array with one element. The path must be static.
+    pub fn ends_at_only_element(&self, root: Value<'_>) -> bool {
+        is_only_element(&self.steps, root)
     }
 
     /// Returns true if a filter has a regular expression. Ignores filters inside other filters.
