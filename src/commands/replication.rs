@@ -76,8 +76,9 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     Ok(())
 }
 
-/// REPLCONF option value [option value ...]. ACK and GETACK have no reply. HISTORY returns the replication ids.
-/// If the arguments have `capa cairn-json`, the reply also names the JSON dialect of the stream: `+OK cairn`.
+/// REPLCONF option value [option value ...]. ACK, GETACK and JSON-RESULTS have no reply. HISTORY returns the
+/// replication ids. If the arguments have `capa cairn-json`, the reply also names the JSON dialect of the stream:
+/// `+OK cairn`.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
         return Err(ReplyError::Syntax);

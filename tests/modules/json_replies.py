@@ -83,7 +83,7 @@ def is_known_difference(redis, command, replies, documents):
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
-        # Redis deletes one more element after one that is selected twice. It can miscount values inside each other.
+        # If a path selects an element twice, Redis also deletes the next one. It can also miscount nested values.
         or (is_nested_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
         # In an array of integers, Redis goes past the largest signed integer.
         or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)

@@ -1,7 +1,7 @@
 //! The steps that all JSON writes share.
 //!
-//! Usually, replicas get the command of a write. But some commands can give different data in Redis. While a Redis is a
-//! replica, such a command is replaced by a JSON.SET with the new value.
+//! Usually, replicas get the command of a write. But some commands can give different data in Redis. While a Redis reads
+//! the stream, such a command is replaced by a JSON.SET with the new value.
 
 use cairn_json::{Dialect, Error, Limits, Path, text};
 
@@ -65,7 +65,7 @@ pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>)
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
 }
 
-/// Like [`protect_redis_replicas`], for a write with one path. If a Redis is a replica, sets the effect to a JSON.SET
+/// Like [`protect_redis_replicas`], for a write with one path. If a Redis reads the stream, sets the effect to a JSON.SET
 /// with the new value. Does nothing if the command has already set its effect.
 pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     if cx.keyspace.effect == Effect::Verbatim && protect_redis_replicas(cx) == Propagation::Result {
@@ -82,8 +82,8 @@ pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     }
 }
 
-/// Like [`after_replacing`], for JSON.SET. This command already has the new value. So it needs another effect only for
-/// the only element of an array. No result has such a path, so a replica can pass each result on to a Redis.
+/// Protects Redis replicas after JSON.SET has replaced the only element of an array. For other plain paths, the command
+/// equals its result. A result never ends at such an element, so a replica can pass it on to a Redis.
 #[inline]
 pub(super) fn after_setting(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
     let root = || root_of(cx.keyspace.found_entry(key).expect("the write has changed the key"));

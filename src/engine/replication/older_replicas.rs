@@ -8,8 +8,8 @@
 //! If it is unknown whether a replica has a feature, clients may use the feature. Its first use closes the link. The
 //! next full sync then has an RDB version that only a Redis with this feature loads.
 //!
-//! A write with [`Feature::JsonPaths`] is never refused, because the primary can send its result instead. It also does
-//! this for a Redis that has just lost its link, and for a Redis that follows one of its replicas.
+//! A write with [`Feature::JsonPaths`] is never refused, because the primary can send its result instead. The primary
+//! also sends results for a Redis that has just lost its link, and for a Redis that follows one of its replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -40,17 +40,19 @@ struct Link {
 }
 
 impl Link {
-    /// Returns an offset after which the stream has no write with [`Feature::JsonPaths`].
-    fn results_from(&self) -> Option<u64> {
+    /// Returns an offset after which the stream has no write with [`Feature::JsonPaths`]. Returns `None` unless the
+    /// replica is online and avoids this feature.
+    fn first_safe_offset(&self) -> Option<u64> {
         self.replica.progress().online_offset().filter(|_| self.avoided.contains(Feature::JsonPaths))
     }
 }
 
-/// A Redis with JSON that reads the stream or will soon do so, but has no link to this server.
+/// Stands for all Redis servers with JSON that have lost their link, or that follow a replica.
 struct AbsentRedis {
+    /// A time of [`clock::steady_ms`].
     until_ms: u64,
-    /// See [`Link::results_from`].
-    results_from: Option<u64>,
+    /// See [`Link::first_safe_offset`].
+    first_safe_offset: Option<u64>,
 }
 
 #[derive(Default)]
@@ -60,23 +62,25 @@ struct Readers {
 }
 
 impl Readers {
-    fn expect_redis(&mut self, results_from: Option<u64>) {
-        let earlier = self.absent.take().and_then(|absent| absent.results_from);
-        let results_from = earlier.into_iter().chain(results_from).min();
-        self.absent = Some(AbsentRedis { until_ms: clock::steady_ms() + RESULTS_MS, results_from });
+    /// Requests results for the next [`RESULTS_MS`].
+    fn expect_redis(&mut self, first_safe_offset: Option<u64>) {
+        let earlier = self.absent.take().and_then(|absent| absent.first_safe_offset);
+        let first_safe_offset = earlier.into_iter().chain(first_safe_offset).min();
+        self.absent = Some(AbsentRedis { until_ms: clock::steady_ms() + RESULTS_MS, first_safe_offset });
     }
 
+    /// Removes and returns the matching links. A Redis with JSON among them becomes an [`AbsentRedis`].
     fn remove(&mut self, is_match: impl Fn(&Link) -> bool) -> Vec<Link> {
         let removed: Vec<Link> = self.links.extract_if(.., |link| is_match(link)).collect();
         for link in removed.iter().filter(|link| link.avoided.contains(Feature::JsonPaths)) {
-            self.expect_redis(link.results_from());
+            self.expect_redis(link.first_safe_offset());
         }
         removed
     }
 
-    fn results_from(&self) -> Option<u64> {
-        let of_absent = self.absent.as_ref().and_then(|absent| absent.results_from);
-        self.links.iter().filter_map(Link::results_from).chain(of_absent).min()
+    fn first_safe_offset(&self) -> Option<u64> {
+        let of_absent = self.absent.as_ref().and_then(|absent| absent.first_safe_offset);
+        self.links.iter().filter_map(Link::first_safe_offset).chain(of_absent).min()
     }
 
     fn avoided(&self) -> u16 {
@@ -120,11 +124,11 @@ impl OlderReplicas {
         options.rdb_content.rdb_version = version;
         let still_unknown = unknown.iter().filter(|feature| feature.rdb_version() > version);
         let avoided: Features = missing.iter().chain(still_unknown).collect();
-        let results_from = self.change_readers(|readers| {
+        let first_safe_offset = self.change_readers(|readers| {
             if !avoided.is_empty() {
                 readers.links.push(Link { replica: replica.clone(), missing, avoided });
             }
-            readers.results_from()
+            readers.first_safe_offset()
         });
         // Read `written` again: a write before this point may not have seen the link.
         let (before_start, may_lack) = (*self.before_start.lock(), missing.0 | unknown.0);
@@ -132,7 +136,9 @@ impl OlderReplicas {
         let written = self.written.load(Ordering::SeqCst) & may_lack;
         let first_offset = match written {
             0 => Some(first_offset),
-            _ => results_from.filter(|_| written == Feature::JsonPaths.bit()).map(|offset| offset.max(first_offset)),
+            _ => {
+                first_safe_offset.filter(|_| written == Feature::JsonPaths.bit()).map(|offset| offset.max(first_offset))
+            }
         };
         RunnableStream { first_offset, may_share_sync: written == 0 }
     }
@@ -151,11 +157,12 @@ impl OlderReplicas {
         self.change_readers(|readers| readers.remove(|link| link.replica.client.id == client.id));
     }
 
-    /// Called when a replica reports that a Redis with JSON follows it.
+    /// Requests results for the next [`RESULTS_MS`], because a Redis follows a replica.
     pub fn expect_redis(&self) {
         self.change_readers(|readers| readers.expect_redis(None));
     }
 
+    /// Removes an expired [`AbsentRedis`], calls `change`, and updates `avoided`.
     fn change_readers<R>(&self, change: impl FnOnce(&mut Readers) -> R) -> R {
         let mut readers = self.readers.lock();
         readers.absent.take_if(|absent| absent.until_ms <= clock::steady_ms());
@@ -217,14 +224,14 @@ impl OlderReplicas {
                 tracing::warn!("Closed the link to the replica {peer}: it {verb} {data}.");
             }
             if let (Feature::JsonPaths, Some(absent)) = (feature, &mut readers.absent) {
-                absent.results_from = None;
+                absent.first_safe_offset = None;
             }
         });
     }
 }
 
 impl Engine {
-    /// Returns true if a connected replica lacks or may lack the feature.
+    /// Returns true if a replica or an absent Redis lacks or may lack the feature.
     #[inline]
     pub fn is_avoided(&self, feature: Feature) -> bool {
         Features(self.replication.replicas.older.avoided.load(Ordering::Relaxed)).contains(feature)

@@ -167,7 +167,8 @@ impl ReplicaRole {
 }
 
 impl Engine {
-    /// Builds REPLCONF ACK for the primary. If a Redis follows this server, adds a request for [`JSON_RESULTS_OPTION`].
+    /// Builds REPLCONF ACK for the primary. If a Redis follows this server and the primary is Cairn, adds a REPLCONF
+    /// with [`JSON_RESULTS_OPTION`].
     pub fn replconf_ack_command(&self) -> Vec<u8> {
         let durable_offset = self.replication.role.durable_offset.load(Ordering::Relaxed);
         let mut commands = ack_command(self.feeds.replication_stream.end(), durable_offset);
