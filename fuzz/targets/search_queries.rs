@@ -1,16 +1,17 @@
-//! Fuzz target: definitions, queries and expressions of indexes. The lines of the input are a definition, a query or an
-//! expression, and the values of some documents.
+//! Fuzz target: definitions, queries and expressions of indexes. The lines of the input are a definition; a query, an
+//! expression or a pipeline; and the values of some documents.
 //!
 //! - Nothing panics.
 //! - A definition comes back from its stored form.
 //! - The hits do not depend on the segments.
+//! - A pipeline accepts its own part.
 #![no_main]
 
 use std::sync::Arc;
 
 use cairn_search::{
-    Definition, Dialect, Expression, Index, NamedDefinition, Order, Query, QueryOptions, Row, Scalar, Scorer,
-    SearchOptions,
+    AggregateError, Aggregation, Definition, Definitions, Dialect, Expression, Index, NamedDefinition, Order, Pipeline,
+    PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions, Snapshot, Step,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -36,6 +37,21 @@ fn new_index(definition: &Arc<Definition>, values: &[&[u8]], has_segments: bool)
     index
 }
 
+/// Runs the steps in `text`. Then takes `part` for the message of another shard.
+fn aggregate(definition: &Definition, snapshot: &Snapshot, text: &[u8], part: &[u8]) -> Result<(), AggregateError> {
+    let words: Vec<&[u8]> = text.split(|byte| *byte == b' ').take(40).collect();
+    let mut rest = &words[..];
+    let steps = std::iter::from_fn(|| Step::parse(&mut rest).transpose()).collect::<Result<_, _>>()?;
+    let pipeline = Pipeline::new(steps, definition, PipelineOptions::default())?;
+    let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: &|| false };
+    let matches = snapshot.matches(&Query::parse(b"*", definition, &QueryOptions::default())?, &options)?;
+    let (mut own, mut joined) = (Aggregation::new(&pipeline, 0), Aggregation::new(&pipeline, 0));
+    own.add_matches::<AggregateError>(&matches, &mut |_| Ok(Some(Vec::new())), options.must_stop)?;
+    assert_eq!(joined.add_part(&own.into_part()), Ok(()));
+    let _ = joined.add_part(part);
+    joined.finish(options.must_stop).map(drop)
+}
+
 fuzz_target!(|input: &[u8]| {
     let lines: Vec<&[u8]> = input.split(|byte| *byte == b'\n').take(40).collect();
     let [first, text, values @ ..] = &lines[..] else { return };
@@ -51,6 +67,7 @@ fuzz_target!(|input: &[u8]| {
     stored.splice(input.len() % stored.len().., text.iter().copied());
     let _ = NamedDefinition::decode(&stored);
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
+    let _ = (aggregate(&definition, &snapshots[0], text, values.last().unwrap_or(first)), Definitions::decode(input));
     for (dialect, order) in
         [(Dialect::First, Order::Age), (Dialect::Second, Order::Field { field: 0, is_descending: true })]
     {

@@ -109,6 +109,11 @@ impl Selector {
         self.all_keys || self.key_patterns.iter().any(|known| known.access & access == access && known.pattern == b"*")
     }
 
+    /// Returns the patterns of the keys for which `access` is allowed, unless it is allowed for all keys.
+    pub fn key_patterns_for(&self, access: KeyAccess) -> impl Iterator<Item = &[u8]> {
+        self.key_patterns.iter().filter(move |known| known.access & access == access).map(|known| &known.pattern[..])
+    }
+
     pub fn allows_all_channels(&self) -> bool {
         self.all_channels
     }

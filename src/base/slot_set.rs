@@ -76,6 +76,10 @@ impl SlotSet {
         SlotSet(std::array::from_fn(|at| self.0[at] & !other.0[at]))
     }
 
+    pub fn union(&self, other: &SlotSet) -> SlotSet {
+        SlotSet(std::array::from_fn(|at| self.0[at] | other.0[at]))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }

@@ -13,6 +13,7 @@
 //! The protocol is that of Redis 7 and Valkey 9, so nodes of these servers and of Cairn can be in one cluster.
 
 pub mod admin;
+pub mod coverage;
 pub mod current_replicas;
 mod data_claims;
 mod election;

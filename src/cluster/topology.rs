@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use super::coverage::Layout;
 use super::moves::MovingSlots;
 use super::node::{NodeKey, flag};
+use super::node_id::NodeId;
 use super::ports::ClientAddress;
 use super::state::ClusterState;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::slot_set::SlotSet;
 
 /// Index of a node in [`Topology::nodes`].
 type NodeIndex = u16;
@@ -15,7 +18,10 @@ const NO_OWNER: NodeIndex = NodeIndex::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopologyNode {
+    pub id: NodeId,
     pub address: ClientAddress,
+    /// The address at which other nodes reach its client port.
+    pub peer_address: ClientAddress,
     pub hostname: String,
 }
 
@@ -74,6 +80,28 @@ impl Topology {
     pub fn is_replica(&self) -> bool {
         self.my_primary.is_some()
     }
+
+    pub fn node(&self, id: NodeId) -> Option<&TopologyNode> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    pub fn layout(&self) -> Layout {
+        let id_of = |index: NodeIndex| self.nodes.get(usize::from(index)).map(|node| node.id);
+        let mut shards = BTreeMap::<NodeId, SlotSet>::new();
+        for (slot, owner) in SlotId::all().filter_map(|slot| Some((slot, id_of(self.owners[slot.index()])?))) {
+            shards.entry(owner).or_default().insert(slot);
+        }
+        let myself = id_of(self.myself).expect("a node knows itself");
+        let primary = self.my_primary.and_then(id_of).unwrap_or(myself);
+        Layout {
+            served: shards.get(&primary).map(|slots| slots.without(&self.moving.held)).unwrap_or_default(),
+            shards,
+            myself,
+            primary,
+            migrating: self.migrating_to.iter().filter_map(|(slot, node)| Some((*slot, id_of(*node)?))).collect(),
+            importing: self.importing_from.keys().copied().collect(),
+        }
+    }
 }
 
 impl ClusterState {
@@ -92,7 +120,12 @@ impl ClusterState {
         let indexed = |(slot, key)| (slot, index(key));
         let view = |key: &NodeKey| {
             let node = self.node(*key);
-            TopologyNode { address: self.client_address(node), hostname: node.hostname.clone() }
+            TopologyNode {
+                id: node.id,
+                address: self.client_address(node),
+                peer_address: ClientAddress { ip: node.address.ip.clone(), ports: self.ports_of(node) },
+                hostname: node.hostname.clone(),
+            }
         };
         Topology {
             nodes: known.iter().map(view).collect(),

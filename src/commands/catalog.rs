@@ -1,9 +1,13 @@
 //! Changes the catalog for a command. The command must hold all slots, and must itself tell the replicas.
 
-use crate::engine::catalog::{Catalog, CatalogStore};
+use cairn_search::Definitions;
+
+use crate::base::{clock, random};
+use crate::engine::catalog::CatalogStore;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
+use crate::types::features::Feature;
 
 /// Calls `work`, and counts one change of the data set. The log gets nothing, because each record belongs to a slot.
 pub(super) fn change_catalog<R>(
@@ -23,10 +27,10 @@ pub(super) fn change_catalog<R>(
 }
 
 /// Like [`change_catalog`], for the definitions of indexes. Also starts to build the new indexes.
-pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Catalog)) -> CommandResult {
+pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitions)) -> CommandResult {
     change_catalog(cx, |store| {
         store.update(|catalog| {
-            change(catalog);
+            change(&mut catalog.indexes);
             Ok(())
         })
     })?;
@@ -34,14 +38,59 @@ pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Catalog))
     Ok(())
 }
 
+/// Takes the newer versions among these definitions, and tells the replicas.
+pub(super) fn merge_indexes(cx: &mut Cx<'_>, definitions: &Definitions) -> CommandResult {
+    let old = cx.engine().catalog.current();
+    let newer = definitions.newer_than(&old.indexes);
+    if newer.is_empty() {
+        return Ok(());
+    } else if newer.iter().next().is_some() {
+        cx.engine().check_newer_write(Feature::Search, cx.session)?;
+    }
+    change_indexes(cx, |indexes| indexes.merge(&newer))?;
+    send_to_replicas(cx, &newer, &old.indexes);
+    Ok(())
+}
+
+/// Removes all indexes, before a flush. In a cluster, a primary with slots removes them on the other shards too.
+pub(super) fn remove_all_indexes(cx: &mut Cx<'_>) -> CommandResult {
+    let catalog = cx.engine().catalog.current();
+    let (removals, layout) = (catalog.indexes.removals(), cx.engine().layout());
+    if removals.is_empty() {
+        Ok(())
+    } else if layout.is_some_and(|layout| layout.shards.contains_key(&layout.myself)) && !cx.session.has_final_writes()
+    {
+        merge_indexes(cx, &catalog.indexes.with_new_versions(removals, clock::unix_ms(), random::below(u64::MAX)))
+    } else {
+        change_indexes(cx, |indexes| indexes.apply(removals))
+    }
+}
+
 /// Sends the commands that create all indexes with their aliases.
 pub(super) fn send_indexes_to_replicas(cx: &mut Cx<'_>) {
-    for index in cx.engine().catalog.current().indexes() {
-        let arguments = index.definition.arguments.iter().map(Vec::as_slice);
-        let create: Vec<&[u8]> = [b"FT._CREATEIFNX", &index.name[..]].into_iter().chain(arguments).collect();
-        cx.keyspace.pending_effects.add_replica_command(INDEXED_DB, &create);
-        for alias in &index.aliases {
-            cx.keyspace.pending_effects.add_replica_command(INDEXED_DB, &[b"FT.ALIASUPDATE", alias, &index.name]);
+    let catalog = cx.engine().catalog.current();
+    if catalog.indexes.iter().next().is_some() {
+        send_to_replicas(cx, &catalog.indexes, &Definitions::default());
+    }
+}
+
+/// `old` has the definitions that the replicas have before the change. Only Cairn in a cluster gets the versions.
+fn send_to_replicas(cx: &mut Cx<'_>, changed: &Definitions, old: &Definitions) {
+    let (engine, is_relayed) = (cx.engine(), cx.session.relay_buffer.is_some());
+    let mut send = |command: &[&[u8]]| {
+        engine.on_newer_write(Feature::Search);
+        cx.keyspace.pending_effects.add_replica_command(INDEXED_DB, command);
+    };
+    let is_avoided = engine.is_avoided(Feature::Search) || engine.is_avoided(Feature::IndexVersions);
+    // A replica passes on the command of its primary, whatever it adds here.
+    if is_relayed || engine.cluster.is_enabled() && !is_avoided {
+        engine.on_newer_write(Feature::IndexVersions);
+        return send(&[b"FT._SHARD", b"MERGE", &changed.encode()]);
+    }
+    for (name, new) in changed.changes() {
+        if old.get(name).is_some() {
+            send(&[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
         }
+        new.into_iter().flat_map(|index| index.commands("FT._CREATEIFNX")).for_each(|it| send(&it));
     }
 }

@@ -13,11 +13,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
-use super::catalog::{change_indexes, send_indexes_to_replicas};
+use super::catalog::{remove_all_indexes, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::engine::CommandKeyspace;
-use crate::engine::catalog::Catalog;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::messages::notify::{GENERIC, NEW};
 use crate::engine::persistence_state::JobKind;
@@ -302,8 +301,8 @@ fn flush_databases(
     // Redis drops its indexes at the flush of any database. Cairn does the same if the flush comes from its
     // primary or from an imported file.
     let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
-    if !keeps_indexes && cx.engine().catalog.current().indexes().len() > 0 {
-        change_indexes(cx, Catalog::clear_indexes)?;
+    if !keeps_indexes {
+        remove_all_indexes(cx)?;
     }
     let flushed = cx.keyspace.flush(SlotId::all(), databases);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);

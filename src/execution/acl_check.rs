@@ -214,6 +214,10 @@ impl AllowedKeys {
         self.0.iter().any(|selector| samples.iter().all(|key| selector.allows_key(key, access)))
     }
 
+    pub fn patterns(&self, access: KeyAccess) -> Vec<Vec<u8>> {
+        self.0.iter().flat_map(|selector| selector.key_patterns_for(access)).map(<[u8]>::to_vec).collect()
+    }
+
     pub fn contains(&self, key: &[u8], access: KeyAccess) -> bool {
         self.0.iter().any(|selector| selector.allows_key(key, access))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::context::{CommandResult, Cx};
 use crate::base::clock;
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
-use crate::engine::pool::{PoolCall, PoolOutcome};
+use crate::engine::pool::{Pool, PoolCall, PoolOutcome};
 use crate::resp::{ReplyError, ReplyWriter};
 
 const PANICKED: ReplyError = ReplyError::new("ERR the command has failed with an internal error. See the server log");
@@ -29,6 +29,16 @@ impl Cx<'_> {
         args: &[&[u8]],
         write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]]) -> CommandResult + Send + 'static,
     ) {
+        self.reply_from(&self.engine().pool, args, write);
+    }
+
+    /// Like [`Cx::reply_from_pool`], with another pool.
+    pub fn reply_from(
+        &mut self,
+        pool: &Pool,
+        args: &[&[u8]],
+        write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]]) -> CommandResult + Send + 'static,
+    ) {
         assert!(self.can_use_pool(), "the client can wait");
         let call = Arc::new(PoolCall {
             command: self.command.id.0,
@@ -38,7 +48,7 @@ impl Cx<'_> {
         });
         let (weak_call, client, protocol) = (Arc::downgrade(&call), self.session.handle.clone(), self.reply.protocol);
         self.session.blocked_on = Some(BlockedOn::Pool(call));
-        self.engine().pool.run(move || {
+        pool.run(move || {
             // If the connection has ended, nobody needs the reply.
             let Some(call) = weak_call.upgrade() else { return };
             let (started, mut bytes) = (clock::raw_ticks(), Vec::new());

@@ -30,7 +30,7 @@ const CROSS_SLOT: ReplyError = ReplyError::new("CROSSSLOT Keys in request don't 
 const TRY_AGAIN: ReplyError = ReplyError::new("TRYAGAIN Multiple keys request during rehashing of slot");
 pub(super) const DOWN: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down");
 const DOWN_FOR_WRITES: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down and only accepts read commands");
-const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served");
+pub const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served");
 /// The request must wait for MIGRATE, and is then checked again. No client gets this error.
 pub(super) const KEYS_IN_FLIGHT: ReplyError = ReplyError::new("TRYAGAIN MIGRATE is sending keys of the slot");
 
@@ -243,9 +243,22 @@ fn check_slot(
 }
 
 /// Returns true on a replica that would report existing keys as missing, because it waits for its first full sync.
-fn lacks_shard_data(engine: &Engine) -> bool {
+pub fn lacks_shard_data(engine: &Engine) -> bool {
     engine.persistence.restrictions() & restriction::PRIMARY_DOWN != 0
         && engine.replication.role.status().is_some_and(|status| status.data == ShardData::Missing)
+}
+
+/// Returns an error if this node may read no keys, because the cluster is down.
+pub fn check_readable(engine: &Engine) -> Result<(), ReplyError> {
+    let reads_nothing = RoutedKeys {
+        keys: SmallVec::new(),
+        are_channels: false,
+        writes: false,
+        crosses_databases: false,
+        db: 0,
+        database_count: 0,
+    };
+    check_health(engine, &engine.config.load(), &reads_nothing)
 }
 
 /// Returns an error if the cluster is down.

@@ -2,18 +2,13 @@
 
 use std::sync::Arc;
 
-use cairn_search::NamedDefinition;
+use cairn_search::Definitions;
 
 use super::log_directory::LockedDirectory;
 use crate::engine::Engine;
 use crate::engine::catalog::{Catalog, file};
 use crate::engine::script::Library;
 use crate::log::storage::Storage;
-
-enum Item {
-    Library(Library),
-    Index(NamedDefinition),
-}
 
 /// Loads the catalog in the directory of a log. From now on, its changes are saved there. Must be called before the log
 /// is opened, because a manifest of the current version requires the file `functions`.
@@ -32,12 +27,10 @@ pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Resul
 
 /// Loads a library or the definition of an index. Replaces an existing one with the same name.
 pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
-    match compile(engine, item)? {
-        Item::Library(library) => engine.catalog.insert(library, true),
-        Item::Index(index) => engine.catalog.update(|catalog| {
-            catalog.insert_index(index);
-            Ok(())
-        }),
+    if Definitions::is_item(item) {
+        engine.catalog.update(|catalog| load_index(catalog, item))
+    } else {
+        engine.catalog.insert(compile(engine, item)?, true)
     }
 }
 
@@ -45,23 +38,23 @@ pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
 pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String> {
     let mut catalog = Catalog::default();
     for item in items {
-        match compile(engine, item)? {
-            Item::Library(library) => catalog.insert(library)?,
-            Item::Index(index) => catalog.insert_index(index),
+        if Definitions::is_item(item) {
+            load_index(&mut catalog, item)?
+        } else {
+            catalog.insert(compile(engine, item)?)?
         }
     }
     Ok(catalog)
 }
 
-fn compile(engine: &Engine, item: &[u8]) -> Result<Item, String> {
-    if NamedDefinition::is_encoded(item) {
-        let index = NamedDefinition::decode(item);
-        return index.map(Item::Index).ok_or("the definition of an index is damaged, or needs a newer Cairn".into());
-    }
+fn load_index(catalog: &mut Catalog, item: &[u8]) -> Result<(), String> {
+    catalog.indexes.load(item).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
+}
+
+fn compile(engine: &Engine, code: &[u8]) -> Result<Library, String> {
     let script_engine =
         engine.scripting.interpreter.get().ok_or("function libraries need a script engine, and there is none")?;
-    let library = Library::load(&**script_engine, item, 0);
-    library.map(Item::Library).map_err(|error| String::from_utf8_lossy(&error).into_owned())
+    Library::load(&**script_engine, code, 0).map_err(|error| String::from_utf8_lossy(&error).into_owned())
 }
 
 /// Loads all libraries again from their code.

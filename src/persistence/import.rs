@@ -80,7 +80,6 @@ fn read_options(config: &Config) -> RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
         skips_modules: config.rdb_load_skip_modules,
-        accepts_indexes: !config.cluster_enabled,
         accepts_any_version: config.rdb_version_check == VersionCheck::Relaxed,
         ..RdbReadOptions::without_length_limit()
     }

@@ -33,8 +33,6 @@ pub struct RdbReadOptions {
     pub string_bytes_max: u64,
     /// Whether the data of modules gives [`RdbEvent::ModuleData`] instead of an error.
     pub skips_modules: bool,
-    /// If false, the definitions of indexes count as data of a module.
-    pub accepts_indexes: bool,
     /// Whether to read a file with an unknown version (`rdb-version-check`). An unknown type is still an error.
     pub accepts_any_version: bool,
 }
@@ -46,7 +44,6 @@ impl Default for RdbReadOptions {
             string_bytes_max: 512 << 20,
             limits: EncodingLimits::default(),
             skips_modules: false,
-            accepts_indexes: true,
             accepts_any_version: false,
         }
     }
@@ -265,7 +262,7 @@ impl<R: Read> RdbReader<R> {
                 }
                 opcode::MODULE_AUX => {
                     let id = source.read_length()?;
-                    let indexes = match indexes::has_id(id) && self.options.accepts_indexes {
+                    let indexes = match indexes::has_id(id) {
                         true => indexes::read(source, id)?,
                         false => (!module_data::skip_aux(source)?).then(Vec::new),
                     };

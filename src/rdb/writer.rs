@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 
-use cairn_search::NamedDefinition;
+use cairn_search::{Definitions, NamedDefinition};
 
 use super::checksum_writer::ChecksumWriter;
 use super::indexes;
@@ -72,12 +72,13 @@ impl<W: Write> RdbWriter<W> {
     }
 
     /// Writes the code of function libraries, and encoded [`NamedDefinition`]s. They must come before the first database.
+    /// The format has no place for the versions of indexes.
     pub fn write_catalog<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> io::Result<()> {
         let mut definitions = Vec::new();
         for entry in entries {
             if let Some(definition) = NamedDefinition::decode(entry) {
                 definitions.push(definition);
-            } else {
+            } else if !Definitions::is_item(entry) {
                 self.encoder.write_byte(opcode::FUNCTION)?;
                 self.encoder.write_string(entry)?;
             }

@@ -169,8 +169,8 @@ impl ReplicaOptions {
                 Feature::LuaServerName => !self.has_version,
                 // The module of Valkey gives some writes another meaning.
                 Feature::Json => self.has_version,
-                // `on_probe` decides this, because it matters only if the replica has a JSON module.
-                Feature::JsonPaths => false,
+                // `on_probe` decides these, because they matter only if the replica has the module.
+                Feature::JsonPaths | Feature::IndexVersions => false,
                 // The module of Valkey has other commands and another format.
                 Feature::Search => self.has_version,
             }
@@ -182,11 +182,13 @@ impl ReplicaOptions {
     }
 
     /// Records the features that the probe has found missing. A Redis that has JSON still lacks
-    /// [`Feature::JsonPaths`].
+    /// [`Feature::JsonPaths`], and one that has indexes lacks [`Feature::IndexVersions`].
     pub fn on_probe(&mut self, missing: Features) {
         self.rdb_content.missing.0 |= missing.0;
-        if !missing.contains(Feature::Json) {
-            self.rdb_content.missing.0 |= Feature::JsonPaths.bit();
+        for (module, part) in [(Feature::Json, Feature::JsonPaths), (Feature::Search, Feature::IndexVersions)] {
+            if !missing.contains(module) {
+                self.rdb_content.missing.0 |= part.bit();
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_search::NamedDefinition;
+use cairn_search::{Definitions, NamedDefinition};
 
 use super::ToolStatus;
 use super::progress::progress_bar;
@@ -82,7 +82,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
             Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(index) = NamedDefinition::decode(code) => {
                 unfit.push(format!("the index \"{}\" needs RediSearch", index.name.escape_ascii()));
             }
-            _ if NamedDefinition::is_encoded(code) => libraries.push(code.as_slice()),
+            _ if Definitions::is_item(code) => libraries.push(code.as_slice()),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
             {

@@ -18,10 +18,11 @@ pub enum Feature {
     Json,
     JsonPaths,
     Search,
+    IndexVersions,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 9] = [
+    pub const ALL: [Feature; 10] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -31,6 +32,7 @@ impl Feature {
         Feature::Json,
         Feature::JsonPaths,
         Feature::Search,
+        Feature::IndexVersions,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -70,7 +72,7 @@ impl Feature {
             Feature::FieldExpiry => Some("HPEXPIREAT"),
             Feature::Hsetex => Some("HSETEX"),
             Feature::Redis8Data => Some("XNACK"),
-            Feature::LuaServerName | Feature::JsonPaths => None,
+            Feature::LuaServerName | Feature::JsonPaths | Feature::IndexVersions => None,
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -84,7 +86,9 @@ impl Feature {
             Feature::FieldExpiry => Some(12),
             Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
             Feature::Redis8Data => Some(14),
-            Feature::LuaServerName | Feature::Json | Feature::JsonPaths | Feature::Search => None,
+            Feature::LuaServerName | Feature::Json | Feature::JsonPaths | Feature::Search | Feature::IndexVersions => {
+                None
+            }
         }
     }
 
@@ -100,6 +104,7 @@ impl Feature {
             Feature::Json => "json",
             Feature::JsonPaths => "path-writes",
             Feature::Search => "search",
+            Feature::IndexVersions => "index-versions",
         }
     }
 
@@ -114,6 +119,7 @@ impl Feature {
             Feature::Json => "JSON documents",
             Feature::JsonPaths => "JSON writes that have another result in Redis",
             Feature::Search => "indexes",
+            Feature::IndexVersions => "the versions of indexes in a cluster",
         }
     }
 
@@ -127,7 +133,7 @@ impl Feature {
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
-            Feature::JsonPaths => "Cairn",
+            Feature::JsonPaths | Feature::IndexVersions => "Cairn",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.8 or later",
         }
     }

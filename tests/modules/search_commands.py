@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the replies of FT.SEARCH and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
+"""Compares the replies of FT.SEARCH, FT.AGGREGATE and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
 
     tests/modules/search_commands.py SERVER MODULES        MODULES is a folder with rejson.so and redisearch.so
 
@@ -52,6 +52,21 @@ j * SORTBY n DESC RETURN 7 n t s $.o $.b $.z $.t
 j * SORTBY n RETURN 7 n t s $.o $.b $.z $..x DIALECT 3
 j @t:{a} DIALECT 4
 """
+PIPELINES = """
+h * LOAD 7 @__key n AS x tag other l SORTBY 1 @x
+h * LOAD * SORTBY 2 @n DESC MAX 1 APPLY 1/3 AS third
+h * APPLY upper(@t) AS loud SORTBY 4 @loud DESC @n ASC LIMIT 1 5
+h * GROUPBY 1 @tag REDUCE SUM 1 @n REDUCE COUNT 0 AS c SORTBY 1 @tag
+h * GROUPBY 0 REDUCE AVG 1 @n REDUCE STDDEV 1 @n REDUCE MIN 1 n REDUCE MAX 1 n REDUCE QUANTILE 2 @n 0.5
+h * GROUPBY 0 REDUCE COUNT_DISTINCT 1 @u REDUCE FIRST_VALUE 4 @t BY @n DESC REDUCE TOLIST 1 @u
+h * APPLY "split(@t, ' ')" AS word GROUPBY 1 @word REDUCE COUNT 0 AS c FILTER @c>1 SORTBY 1 @word
+h hello SCORER DOCSCORE ADDSCORES SORTBY 1 @__score
+h * SORTBY 1 @n WITHCURSOR COUNT 9
+h nothing GROUPBY 0 REDUCE COUNT 0
+j * LOAD 6 n t $.o $.b $.z $.none SORTBY 1 @n
+j * LOAD 3 n t $.b SORTBY 1 @n DIALECT 3
+j @t:{a} LOAD *
+"""
 
 
 def fill(client):
@@ -68,6 +83,8 @@ def replies(server):
         client = Client(server.port, protocol)
         for query in QUERIES.strip().splitlines():
             found[protocol, query] = client.raw("FT.SEARCH", *shlex.split(query))
+        for pipeline in PIPELINES.strip().splitlines():
+            found[protocol, pipeline] = client.raw("FT.AGGREGATE", *shlex.split(pipeline))
         for name in "hj":
             info = client.raw("FT.INFO", name)
             found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]

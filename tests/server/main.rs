@@ -56,6 +56,7 @@ mod restart;
 mod scan;
 mod scripts;
 mod search;
+mod search_cluster;
 mod service;
 mod sets;
 mod sorted_sets;

@@ -203,6 +203,56 @@ impl fmt::Display for ExpressionError {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AggregateError {
+    Arguments {
+        step: &'static str,
+        expected: &'static str,
+    },
+    UnknownReducer(Excerpt),
+    UnknownProperty(Excerpt),
+    DuplicateProperty(Excerpt),
+    LoadAfterGroups,
+    SecondSort,
+    /// A limit, and what it counts.
+    TooMany(usize, &'static str),
+    DamagedPart,
+    Expression(ExpressionError),
+    Query(QueryError),
+}
+
+impl From<ExpressionError> for AggregateError {
+    fn from(error: ExpressionError) -> AggregateError {
+        AggregateError::Expression(error)
+    }
+}
+
+impl From<QueryError> for AggregateError {
+    fn from(error: QueryError) -> AggregateError {
+        AggregateError::Query(error)
+    }
+}
+
+impl fmt::Display for AggregateError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AggregateError::Arguments { step, expected } => {
+                write!(out, "Bad arguments for {step}: expected {expected}")
+            }
+            AggregateError::UnknownReducer(name) => write!(out, "No such reducer: {name}"),
+            AggregateError::UnknownProperty(name) => write!(out, "Property `{name}` not loaded nor in pipeline"),
+            AggregateError::DuplicateProperty(name) => write!(out, "Property `{name}` specified more than once"),
+            AggregateError::LoadAfterGroups => write!(out, "LOAD cannot be applied after GROUPBY"),
+            AggregateError::SecondSort => write!(out, "Multiple SORTBY steps are not allowed. List all keys in one"),
+            AggregateError::TooMany(limit, things) => write!(out, "The pipeline has more than {limit} {things}"),
+            AggregateError::DamagedPart => write!(out, "The answer of another shard is damaged"),
+            AggregateError::Expression(error) => error.fmt(out),
+            AggregateError::Query(error) => error.fmt(out),
+        }
+    }
+}
+
+impl std::error::Error for AggregateError {}
 impl std::error::Error for DefinitionError {}
 impl std::error::Error for ExpressionError {}
 impl std::error::Error for RowError {}

@@ -8,6 +8,7 @@
 //! ```
 //! An index has its own copy of all that a search reads. So a search needs no lock of a slot.
 
+mod aggregate;
 mod bitmap;
 mod definition;
 mod error;
@@ -21,13 +22,19 @@ mod row;
 mod search;
 mod segment;
 mod text;
+mod wire;
 
-pub use definition::{Definition, Field, FieldKind, KeyType, NamedDefinition, Sorting, TagOptions, TextOptions};
-pub use error::{DefinitionError, ExpressionError, QueryError, RowError};
+pub use aggregate::{Aggregation, Cell, Loader, Pipeline, PipelineOptions, Source, Step, Table};
+pub use definition::{
+    Change, Definition, Definitions, Field, FieldKind, KeyType, NamedDefinition, Sorting, TagOptions, TextOptions,
+    Version,
+};
+pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics};
 pub use number::parse_number;
 pub use query::{Dialect, Query, QueryOptions};
 pub use row::Row;
-pub use search::{Hit, Hits, Order, Scorer, SearchOptions, SortValue};
+pub use search::{Hit, Hits, Match, Matches, Order, Scorer, SearchOptions, SortValue};
 pub use text::Language;
+pub use wire::{Decoder, Encoder};

@@ -252,7 +252,7 @@ fn random_texts_cause_no_panic() {
             }
         }
         for text in (0..4000).map(|_| text(6)) {
-            Expression::parse(&text).iter().for_each(|parsed| _ = parsed.holds(&vec![None; parsed.properties().len()]));
+            Expression::parse(&text).iter().for_each(|parsed| _ = parsed.test(&vec![None; parsed.properties().len()]));
         }
         assert!(valid_count > 400, "{valid_count}");
         for _ in 0..2000 {

@@ -1,5 +1,7 @@
 //! The CLUSTER commands that change the cluster.
 
+use cairn_search::Definitions;
+
 use super::{error, parse_id, parse_slot, require_cluster, require_intact, slot_from};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -7,6 +9,7 @@ use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
+use crate::commands::catalog::change_indexes;
 use crate::commands::generic::discard_data_set;
 use crate::engine::catalog::Catalog;
 use crate::engine::clients::session::BlockedOn;
@@ -122,6 +125,9 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         become_empty_primary(cx)?;
     } else if has_keys(cx) {
         return Err(ReplyError::new("ERR CLUSTER RESET can't be called with master nodes containing keys"));
+    } else if !cx.engine().catalog.current().indexes.is_empty() {
+        // Otherwise this node would change the indexes of its next cluster.
+        change_indexes(cx, |indexes| *indexes = Definitions::default())?;
     }
     administer(cx, |state| {
         state.reset(is_hard);

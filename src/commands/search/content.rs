@@ -1,7 +1,7 @@
 //! Copies the values that a reply needs out of a hash or a JSON document.
 
-use cairn_json::{Document, Limits, OwnedDocument, Path, Value, View, text};
-use cairn_search::{Definition, Field, FieldKind, Sorting, parse_number};
+use cairn_json::{Document as _, Limits, Number, OwnedDocument, Path, Value, View, text};
+use cairn_search::{Cell, Definition, Field, FieldKind, Scalar, Sorting, Source, parse_number};
 
 use super::request::{Content, Request, Returned};
 use crate::base::number::{format_double, parse_i64};
@@ -14,38 +14,38 @@ pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// The value of a key in a locked slot, or a copy of a JSON document.
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
+pub(super) enum Document<'a> {
     Hash { hash: HashRef<'a>, now_ms: u64 },
     Json(Value<'a>),
 }
 
-impl<'a> Source<'a> {
+impl<'a> Document<'a> {
     /// Returns `None` for a key that has expired, or whose type no index covers.
-    pub fn of(entry: EntryRef<'a>, now_ms: u64) -> Option<Source<'a>> {
+    pub fn of(entry: EntryRef<'a>, now_ms: u64) -> Option<Document<'a>> {
         match entry.value_type() {
             _ if entry.is_expired(now_ms) => None,
-            ValueType::Hash => Some(Source::Hash { hash: HashRef::new(entry), now_ms }),
-            ValueType::Json => Some(Source::Json(root_of(entry))),
+            ValueType::Hash => Some(Document::Hash { hash: HashRef::new(entry), now_ms }),
+            ValueType::Json => Some(Document::Json(root_of(entry))),
             _ => None,
         }
     }
 
-    pub fn of_copy(document: &'a OwnedDocument) -> Source<'a> {
-        Source::Json(document.root())
+    pub fn of_copy(document: &'a OwnedDocument) -> Document<'a> {
+        Document::Json(document.root())
     }
 
     /// Returns a copy of a large document. It shares the chunks, so the slot can be unlocked before they are read.
     pub fn cheap_copy(self) -> Option<OwnedDocument> {
-        if let Source::Json(root @ Value::Large(_)) = self { Some(OwnedDocument::new(root)) } else { None }
+        if let Document::Json(root @ Value::Large(_)) = self { Some(OwnedDocument::new(root)) } else { None }
     }
 
     /// Returns the value of a hash field, or the first value of a path. The inner `None` is the null of JSON.
     pub fn first(self, identifier: &[u8]) -> Option<Option<Vec<u8>>> {
         match self {
-            Source::Hash { hash, now_ms } => {
+            Document::Hash { hash, now_ms } => {
                 hash.get(identifier).filter(|field| !field.is_expired(now_ms)).map(|field| Some(field.value.to_vec()))
             }
-            Source::Json(root) => select(root, identifier).first().map(|value| match value.view() {
+            Document::Json(root) => select(root, identifier).first().map(|value| match value.view() {
                 View::Null => None,
                 View::Bool(flag) => Some(vec![b'0' + u8::from(flag)]),
                 View::String(string) => Some(string.to_vec()),
@@ -54,16 +54,56 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Returns a value for a row of FT.AGGREGATE.
+    pub fn load(self, source: &Source, definition: &Definition, returns_arrays: bool) -> Cell<'static> {
+        match (source, self) {
+            (Source::Whole, _) => {
+                let mut list = Vec::new();
+                self.for_each_field(definition, returns_arrays, |name, value| {
+                    list.extend([name, value].map(|text| Scalar::from(text.to_vec())));
+                });
+                Some(Scalar::List(list))
+            }
+            (Source::First(path), Document::Json(root)) => select(root, path).first().map(|value| match value.view() {
+                View::Null => Scalar::Null,
+                View::Bool(flag) => flag.into(),
+                View::String(string) => string.to_vec().into(),
+                View::Number(Number::Float(float)) => Scalar::Number(float),
+                // A float would change a larger integer.
+                View::Number(number) if number.to_f64().abs() < 2_f64.powi(53) => Scalar::Number(number.to_f64()),
+                View::Number(_) | View::Array(_) | View::Object(_) => text::of(*value).into(),
+            }),
+            (Source::First(name), Document::Hash { .. }) => Some(self.first(name)??.into()),
+            (Source::All(path), _) => Some(self.value(path, true)??.into()),
+        }
+    }
+
+    /// Visits the fields of a hash, or the text of a JSON document with the name `$`.
+    fn for_each_field(self, definition: &Definition, returns_arrays: bool, mut visit: impl FnMut(&[u8], &[u8])) {
+        match self {
+            Document::Json(root) => {
+                let text = text::of(root);
+                visit(b"$", &if returns_arrays { [b"[", &text[..], b"]"].concat() } else { text });
+            }
+            Document::Hash { hash, now_ms } => hash.for_each(|field| {
+                let name = field.name.text();
+                if !is_hidden(definition, name.as_ref()) && !field.is_expired(now_ms) {
+                    visit(name.as_ref(), field.value.text().as_ref());
+                }
+            }),
+        }
+    }
+
     /// As in Redis, the only value of a sortable field is never wrapped in an array.
     fn value_of_field(self, field: &Field, returns_arrays: bool) -> Option<Option<Vec<u8>>> {
         let has_one_value = |root| matches!(select(root, &field.identifier)[..], [only] if only.as_array().is_none());
-        let is_plain = field.sorting != Sorting::None && matches!(self, Source::Json(root) if has_one_value(root));
+        let is_plain = field.sorting != Sorting::None && matches!(self, Document::Json(root) if has_one_value(root));
         self.value(&field.identifier, returns_arrays && !is_plain)
     }
 
-    /// Like [`Source::first`]. With `returns_arrays`, a path gives the text of an array with all its values.
+    /// Like [`Document::first`]. With `returns_arrays`, a path gives the text of an array with all its values.
     fn value(self, identifier: &[u8], returns_arrays: bool) -> Option<Option<Vec<u8>>> {
-        let (Source::Json(root), true) = (self, returns_arrays) else { return self.first(identifier) };
+        let (Document::Json(root), true) = (self, returns_arrays) else { return self.first(identifier) };
         let texts: Vec<Vec<u8>> = select(root, identifier).into_iter().map(text::of).collect();
         (!texts.is_empty()).then(|| Some([b"[", &texts.join(&b',')[..], b"]"].concat()))
     }
@@ -77,7 +117,7 @@ fn select<'a>(root: Value<'a>, path: &[u8]) -> Vec<Value<'a>> {
 /// Writes the map with the fields of a hit.
 pub(super) fn write_fields(
     reply: &mut ReplyWriter<'_>,
-    source: Source<'_>,
+    document: Document<'_>,
     definition: &Definition,
     request: &Request<'_>,
 ) {
@@ -89,14 +129,14 @@ pub(super) fn write_fields(
     };
     match &request.content {
         Content::Nothing => {}
-        Content::Whole => add_whole(source, definition, request, &mut |name, value| add(reply, name, value)),
+        Content::Whole => add_whole(document, definition, request, &mut |name, value| add(reply, name, value)),
         Content::Fields(fields) => {
             for Returned { source: name, name: shown_name } in fields {
                 // A request can name a large value many times. The caller refuses this reply.
                 if reply.len() > REPLY_BYTES_MAX {
                     break;
                 }
-                let value = returned_value(source, definition, name, request.returns_arrays);
+                let value = returned_value(document, definition, name, request.selection.returns_arrays());
                 value.inspect(|value| add(reply, shown_name, value.as_deref()));
             }
         }
@@ -106,28 +146,22 @@ pub(super) fn write_fields(
 
 /// As in Redis, the field of SORTBY comes first.
 fn add_whole(
-    source: Source<'_>,
+    document: Document<'_>,
     definition: &Definition,
     request: &Request<'_>,
     add: &mut impl FnMut(&[u8], Option<&[u8]>),
 ) {
     let sort_name = request.sort.map(|sort| sort.field);
     if let Some(field) = sort_name.and_then(|name| definition.find_field(name)).map(|at| &definition.fields[at]) {
-        source.value_of_field(field, request.returns_arrays).inspect(|value| add(&field.name, value.as_deref()));
+        document
+            .value_of_field(field, request.selection.returns_arrays())
+            .inspect(|value| add(&field.name, value.as_deref()));
     }
-    match source {
-        Source::Json(root) => {
-            let text = text::of(root);
-            add(b"$", Some(&if request.returns_arrays { [b"[", &text[..], b"]"].concat() } else { text }));
+    document.for_each_field(definition, request.selection.returns_arrays(), |name, value| {
+        if sort_name != Some(name) || matches!(document, Document::Json(_)) {
+            add(name, Some(value));
         }
-        Source::Hash { hash, now_ms } => hash.for_each(|field| {
-            let name = field.name.text();
-            let is_shown = sort_name != Some(name.as_ref()) && !is_hidden(definition, name.as_ref());
-            if is_shown && !field.is_expired(now_ms) {
-                add(name.as_ref(), Some(field.value.text().as_ref()));
-            }
-        }),
-    }
+    });
 }
 
 /// The fields with the language, the score and the payload of a hash are left out of the reply.
@@ -137,23 +171,23 @@ fn is_hidden(definition: &Definition, name: &[u8]) -> bool {
 }
 
 fn returned_value(
-    source: Source<'_>,
+    document: Document<'_>,
     definition: &Definition,
     name: &[u8],
     returns_arrays: bool,
 ) -> Option<Option<Vec<u8>>> {
     let field = definition.find_field(name).map(|at| &definition.fields[at]);
-    match (source, field) {
+    match (document, field) {
         // As in Redis, `1.50` becomes `1.5`.
-        (Source::Hash { .. }, Some(field)) if field.kind == FieldKind::Numeric => {
-            let text = source.first(&field.identifier)??;
+        (Document::Hash { .. }, Some(field)) if field.kind == FieldKind::Numeric => {
+            let text = document.first(&field.identifier)??;
             // A float would change an integer with more than 15 digits.
             let is_integer = parse_i64(&text).is_some();
             Some(Some(if is_integer { text } else { format_double(parse_number(&text)?).into_bytes() }))
         }
-        (_, Some(field)) => source.value_of_field(field, returns_arrays),
-        (Source::Hash { .. }, None) if is_hidden(definition, name) => None,
-        (Source::Json(_), None) if !name.starts_with(b"$") => None,
-        (_, None) => source.value(name, returns_arrays),
+        (_, Some(field)) => document.value_of_field(field, returns_arrays),
+        (Document::Hash { .. }, None) if is_hidden(definition, name) => None,
+        (Document::Json(_), None) if !name.starts_with(b"$") => None,
+        (_, None) => document.value(name, returns_arrays),
     }
 }

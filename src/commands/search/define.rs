@@ -1,16 +1,19 @@
-//! Handlers that change the definitions of indexes. Replicas get commands that Redis Stack and Redis 8 both accept.
+//! Handlers that change the definitions of indexes. Each makes a [`Plan`] from the present definitions, and `run` carries
+//! it out. Without a cluster, replicas get commands that Redis Stack and Redis 8 both accept.
 
 use std::sync::Arc;
 
-use cairn_search::{Definition, DefinitionError, NamedDefinition};
+use cairn_search::{Change, Definition, DefinitionError, Definitions, NamedDefinition};
 
+use super::call::NEEDS_OTHER_SHARDS;
+use super::cluster::change_on_all_shards;
 use super::matches::all_keys;
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::key_slot::SlotId;
-use crate::commands::catalog::change_indexes;
+use crate::base::{clock, random};
+use crate::commands::catalog::{change_indexes, merge_indexes};
 use crate::config::special_values::KeyspaceEvents;
-use crate::engine::catalog::Catalog;
 use crate::engine::propagation::effect::{Effect, del_effect_bytes};
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
@@ -22,6 +25,7 @@ use crate::types::features::Feature;
 
 /// Each write of a key tests the prefixes of all indexes, and each change of a definition saves all definitions.
 const INDEXES_MAX: usize = 10_000;
+const NO_PERMISSION_FOR_KEY: ReplyError = ReplyError::new("NOPERM No permissions to access a key");
 
 /// What a command does if it has nothing to change, for example because the index already exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,123 +40,256 @@ enum Keys {
     Remove,
 }
 
-impl IfDone {
-    fn reply(self, cx: &mut Cx<'_>, error: ReplyError) -> CommandResult {
-        if self == IfDone::Fail {
-            return Err(error);
-        }
-        cx.reply.ok();
-        Ok(())
+pub(super) struct Plan {
+    pub changes: Vec<Change>,
+    /// The name of an index whose keys must be removed first.
+    pub purged: Option<Vec<u8>>,
+    /// The command for the replicas of a single server.
+    command: Vec<Vec<u8>>,
+}
+
+impl Plan {
+    /// Adds or replaces these indexes.
+    fn store(indexes: impl IntoIterator<Item = NamedDefinition>, name: &str, arguments: &[&[u8]]) -> Outcome {
+        let changes = indexes.into_iter().map(|index| (index.name.clone(), Some(index))).collect();
+        let command = [name.as_bytes()].iter().chain(arguments).map(|word| word.to_vec()).collect();
+        Ok(Some(Plan { changes, purged: None, command }))
+    }
+
+    pub fn adds_definition(&self) -> bool {
+        self.changes.iter().any(|(_, index)| index.is_some())
     }
 }
 
-/// Changes the catalog, and sends the command `name` with `arguments` to the replicas.
-fn apply(cx: &mut Cx<'_>, name: &str, arguments: &[&[u8]], change: impl FnOnce(&mut Catalog)) -> CommandResult {
-    cx.engine().on_newer_write(Feature::Search);
-    change_indexes(cx, change)?;
-    let command = [&[name.as_bytes()], arguments].concat();
-    cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
+/// `None` if there is nothing to change.
+type Outcome = Result<Option<Plan>, ReplyError>;
+
+/// What a plan needs to know about its command and its client.
+struct Planner {
+    if_done: IfDone,
+    /// `None` allows all keys.
+    readable: Option<AllowedKeys>,
+    is_from_primary_or_file: bool,
+}
+
+fn run(
+    cx: &mut Cx<'_>,
+    args: &[&[u8]],
+    if_done: IfDone,
+    make_plan: fn(&Planner, &Definitions, &[&[u8]]) -> Outcome,
+) -> CommandResult {
+    let (engine, readable) = (cx.engine(), AllowedKeys::of_call(cx.session, cx.command, args, READ));
+    let planner = Planner { if_done, readable, is_from_primary_or_file: cx.session.has_final_writes() };
+    let layout = engine.layout().filter(|_| !planner.is_from_primary_or_file);
+    if layout.as_ref().is_some_and(|layout| !layout.is_alone()) {
+        return run_on_all_shards(cx, args, move |indexes, args| make_plan(&planner, indexes, args));
+    }
+    let catalog = engine.catalog.current();
+    if let Some(plan) = make_plan(&planner, &catalog.indexes, args)? {
+        if plan.adds_definition() {
+            engine.check_newer_write(Feature::Search, cx.session)?;
+        }
+        plan.purged.iter().try_for_each(|name| remove_keys(cx, args, name))?;
+        if layout.is_some() {
+            merge_indexes(
+                cx,
+                &catalog.indexes.with_new_versions(plan.changes, clock::unix_ms(), random::below(u64::MAX)),
+            )?;
+        } else {
+            engine.on_newer_write(Feature::Search);
+            change_indexes(cx, |indexes| indexes.apply(plan.changes))?;
+            let command: Vec<&[u8]> = plan.command.iter().map(Vec::as_slice).collect();
+            cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
+        }
+    }
     cx.reply.ok();
     Ok(())
 }
 
-/// As in Redis, only a user who may read all keys with the prefixes of an index may change it.
-fn require_permission(cx: &Cx<'_>, args: &[&[u8]], index: &NamedDefinition) -> CommandResult {
-    let allowed = AllowedKeys::of_call(cx.session, cx.command, args, READ);
-    if allowed
-        .is_some_and(|allowed| !index.definition.prefixes.iter().all(|prefix| allowed.contains_all_with(prefix, READ)))
-    {
-        return Err(ReplyError::new("NOPERM User does not have the required permissions to query the index"));
+fn run_on_all_shards(
+    cx: &mut Cx<'_>,
+    args: &[&[u8]],
+    make_plan: impl FnOnce(&Definitions, &[&[u8]]) -> Outcome + Send + 'static,
+) -> CommandResult {
+    if !cx.can_use_pool() {
+        return Err(NEEDS_OTHER_SHARDS);
     }
+    let (engine, writable) = (cx.worker.engine.clone(), AllowedKeys::of_call(cx.session, cx.command, args, WRITE));
+    cx.reply_from(&cx.engine().indexes.shards.coordinators, args, move |reply, args| {
+        change_on_all_shards(&engine, |indexes| {
+            let plan = make_plan(indexes, args)?;
+            // The other shards do not know the user, so it needs the permission for all keys that the index can have.
+            let purged = plan.as_ref().and_then(|plan| indexes.get(plan.purged.as_ref()?));
+            let is_denied = purged.zip(writable).is_some_and(|(index, writable)| {
+                !index.definition.prefixes.iter().all(|prefix| writable.contains_all_with(prefix, WRITE))
+            });
+            if is_denied { Err(NO_PERMISSION_FOR_KEY) } else { Ok(plan) }
+        })?;
+        reply.ok();
+        Ok(())
+    });
     Ok(())
 }
 
 /// FT.CREATE index [option ...] SCHEMA field [field ...]
 pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    create_index(cx, args, IfDone::Fail)
+    require_indexed_keys(cx).and_then(|()| run(cx, args, IfDone::Fail, Planner::create))
 }
 
 pub fn create_if_missing(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    create_index(cx, args, IfDone::Succeed)
-}
-
-fn create_index(cx: &mut Cx<'_>, args: &[&[u8]], if_done: IfDone) -> CommandResult {
-    require_indexed_keys(cx)?;
-    let catalog = cx.engine().catalog.current();
-    if catalog.index(args[1]).is_some() {
-        return if_done.reply(cx, ReplyError::new("Index already exists"));
-    } else if catalog.indexes().len() >= INDEXES_MAX {
-        return Err(ReplyError::Text(format!("ERR a server can have at most {INDEXES_MAX} indexes").into()));
-    }
-    let definition = Arc::new(Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect())?);
-    cx.engine().check_newer_write(Feature::Search, cx.session)?;
-    let index = NamedDefinition { name: args[1].to_vec(), aliases: [].into(), definition };
-    apply(cx, "FT._CREATEIFNX", &args[1..], |catalog| catalog.insert_index(index))
+    require_indexed_keys(cx).and_then(|()| run(cx, args, IfDone::Succeed, Planner::create))
 }
 
 /// FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]
 pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    alter_index(cx, args, IfDone::Fail)
+    run(cx, args, IfDone::Fail, Planner::alter)
 }
 
 pub fn alter_if_missing(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    alter_index(cx, args, IfDone::Succeed)
-}
-
-fn alter_index(cx: &mut Cx<'_>, args: &[&[u8]], if_done: IfDone) -> CommandResult {
-    let old = cx.engine().catalog.current().find_index(args[1]).ok_or(NO_INDEX)?.clone();
-    require_permission(cx, args, &old)?;
-    let fields = match &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..] {
-        [schema, add, fields @ ..] if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") => {
-            fields
-        }
-        _ => return Err(ReplyError::new("ALTER must be followed by SCHEMA ADD")),
-    };
-    let definition = match old.definition.with_fields(fields) {
-        Err(error @ DefinitionError::DuplicateField(_)) => return if_done.reply(cx, error.into()),
-        definition => Arc::new(definition?),
-    };
-    apply(cx, "FT._ALTERIFNX", &args[1..], |catalog| catalog.insert_index(NamedDefinition { definition, ..old }))
+    run(cx, args, IfDone::Succeed, Planner::alter)
 }
 
 /// FT.DROPINDEX index [DD]
 pub fn drop_index(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    remove_index(cx, args, Keys::Keep, IfDone::Fail)
+    run(cx, args, IfDone::Fail, |planner, indexes, args| planner.remove(indexes, args, Keys::Keep))
 }
 
 pub fn drop_index_if_present(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    remove_index(cx, args, Keys::Keep, IfDone::Succeed)
+    run(cx, args, IfDone::Succeed, |planner, indexes, args| planner.remove(indexes, args, Keys::Keep))
 }
 
 /// FT.DROP index [KEEPDOCS]
 pub fn drop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    remove_index(cx, args, Keys::Remove, IfDone::Fail)
+    run(cx, args, IfDone::Fail, |planner, indexes, args| planner.remove(indexes, args, Keys::Remove))
 }
 
-fn remove_index(cx: &mut Cx<'_>, args: &[&[u8]], by_default: Keys, if_done: IfDone) -> CommandResult {
-    let keys = match &args[2..] {
-        // redis-py sends an empty argument in place of the option.
-        [] | [b""] => by_default,
-        [word] if word.eq_ignore_ascii_case(b"DD") => Keys::Remove,
-        [word] if word.eq_ignore_ascii_case(b"KEEPDOCS") || word.eq_ignore_ascii_case(b"_FORCEKEEPDOCS") => Keys::Keep,
-        _ => return Err(ReplyError::new("Unknown argument")),
-    };
-    let catalog = cx.engine().catalog.current();
-    let Some(index) = catalog.find_index(args[1]) else { return if_done.reply(cx, NO_INDEX) };
-    require_permission(cx, args, index)?;
-    if keys == Keys::Remove {
-        remove_keys(cx, args, &index.name)?;
+/// FT.ALIASADD alias index
+pub fn alias_add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Fail, Planner::add_alias)
+}
+
+pub fn alias_add_if_missing(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Succeed, Planner::add_alias)
+}
+
+/// FT.ALIASUPDATE alias index
+pub fn alias_update(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Fail, Planner::update_alias)
+}
+
+/// FT.ALIASDEL alias
+pub fn alias_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Fail, Planner::remove_alias)
+}
+
+pub fn alias_del_if_present(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Succeed, Planner::remove_alias)
+}
+
+impl Planner {
+    fn done(&self, error: ReplyError) -> Outcome {
+        if self.if_done == IfDone::Fail { Err(error) } else { Ok(None) }
     }
-    apply(cx, "FT._DROPINDEXIFX", &[&index.name, b"_FORCEKEEPDOCS"], |catalog| catalog.remove_index(&index.name))
+
+    /// As in Redis, only a user who may read all keys with the prefixes of an index may change it.
+    fn permitted(&self, index: &NamedDefinition) -> Result<NamedDefinition, ReplyError> {
+        let allows_all =
+            |keys: &AllowedKeys| index.definition.prefixes.iter().all(|it| keys.contains_all_with(it, READ));
+        if self.readable.as_ref().is_none_or(allows_all) {
+            Ok(index.clone())
+        } else {
+            Err(ReplyError::new("NOPERM User does not have the required permissions to query the index"))
+        }
+    }
+
+    fn create(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        if indexes.get(args[1]).is_some() {
+            return self.done(ReplyError::new("Index already exists"));
+        } else if indexes.iter().count() >= INDEXES_MAX {
+            return Err(ReplyError::Text(format!("ERR a server can have at most {INDEXES_MAX} indexes").into()));
+        }
+        let definition = Arc::new(Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect())?);
+        let index = NamedDefinition { name: args[1].to_vec(), aliases: [].into(), definition };
+        Plan::store([index], "FT._CREATEIFNX", &args[1..])
+    }
+
+    fn alter(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        let old = self.permitted(indexes.find(args[1]).ok_or(NO_INDEX)?)?;
+        let fields = match &args[2 + usize::from(args[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN"))..] {
+            [schema, add, fields @ ..]
+                if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") =>
+            {
+                fields
+            }
+            _ => return Err(ReplyError::new("ALTER must be followed by SCHEMA ADD")),
+        };
+        let definition = match old.definition.with_fields(fields) {
+            Err(error @ DefinitionError::DuplicateField(_)) => return self.done(error.into()),
+            definition => Arc::new(definition?),
+        };
+        Plan::store([NamedDefinition { definition, ..old }], "FT._ALTERIFNX", &args[1..])
+    }
+
+    fn remove(&self, indexes: &Definitions, args: &[&[u8]], by_default: Keys) -> Outcome {
+        let keys = match &args[2..] {
+            // redis-py sends an empty argument in place of the option.
+            [] | [b""] => by_default,
+            [word] if word.eq_ignore_ascii_case(b"DD") => Keys::Remove,
+            [word] if word.eq_ignore_ascii_case(b"KEEPDOCS") || word.eq_ignore_ascii_case(b"_FORCEKEEPDOCS") => {
+                Keys::Keep
+            }
+            _ => return Err(ReplyError::new("Unknown argument")),
+        };
+        let Some(index) = indexes.find(args[1]) else { return self.done(NO_INDEX) };
+        let name = self.permitted(index)?.name;
+        let command = vec![b"FT._DROPINDEXIFX".to_vec(), name.clone(), b"_FORCEKEEPDOCS".to_vec()];
+        Ok(Some(Plan { purged: (keys == Keys::Remove).then(|| name.clone()), changes: vec![(name, None)], command }))
+    }
+
+    fn add_alias(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        match indexes.with_alias(args[1]) {
+            Some(_) => self.done(ReplyError::new("Alias already exists")),
+            None => self.update_alias(indexes, args),
+        }
+    }
+
+    fn update_alias(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        let (alias, index) = (args[1], indexes.get(args[2]).ok_or(NO_INDEX)?);
+        // Redis Stack allows this, so a primary can send it.
+        if indexes.get(alias).is_some() && !self.is_from_primary_or_file {
+            return Err(ReplyError::new("Alias conflicts with an existing index name"));
+        }
+        let (others, mut index) = (self.without_alias(indexes, alias)?, self.permitted(index)?);
+        index.aliases.insert(alias.to_vec());
+        // Of two changes of one name, the last one counts.
+        Plan::store(others.into_iter().chain([index]), "FT.ALIASUPDATE", &args[1..])
+    }
+
+    fn remove_alias(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        match self.without_alias(indexes, args[1])? {
+            changed if changed.is_empty() => self.done(ReplyError::new("Alias does not exist")),
+            changed => Plan::store(changed, "FT._ALIASDELIFX", &args[1..]),
+        }
+    }
+
+    /// Returns the indexes that have an alias, but without it. Changes on two nodes can give it to several.
+    fn without_alias(&self, indexes: &Definitions, alias: &[u8]) -> Result<Vec<NamedDefinition>, ReplyError> {
+        let without = |index| {
+            let mut index = self.permitted(index)?;
+            index.aliases.remove(alias);
+            Ok(index)
+        };
+        indexes.iter().filter(|index| index.aliases.contains(alias)).map(without).collect()
+    }
 }
 
 /// Removes the keys of an index, unless the user may not remove one of them.
-fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> CommandResult {
+pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> CommandResult {
     require_indexed_keys(cx)?;
     let keys = all_keys(cx, &cx.engine().indexes.find(name).ok_or(NO_INDEX)?)?;
     let allowed = AllowedKeys::of_call(cx.session, cx.command, args, WRITE);
     if allowed.is_some_and(|allowed| !keys.iter().all(|key| allowed.contains(key, WRITE))) {
-        return Err(ReplyError::new("NOPERM No permissions to access a key"));
+        return Err(NO_PERMISSION_FOR_KEY);
     }
     reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
     cx.keyspace.effect = Effect::Commands(Vec::new());
@@ -165,66 +302,4 @@ fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> CommandResult {
     }
     // The log gets the removals before the catalog changes. So after a crash, the user can repeat the command.
     if cx.in_exec { Ok(()) } else { cx.keyspace.propagate().map_err(|_| log_stopped_error(cx)) }
-}
-
-/// FT.ALIASADD alias index
-pub fn alias_add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    add_alias(cx, args, IfDone::Fail)
-}
-
-pub fn alias_add_if_missing(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    add_alias(cx, args, IfDone::Succeed)
-}
-
-fn add_alias(cx: &mut Cx<'_>, args: &[&[u8]], if_done: IfDone) -> CommandResult {
-    match cx.engine().catalog.current().index_with_alias(args[1]) {
-        Some(_) => if_done.reply(cx, ReplyError::new("Alias already exists")),
-        None => alias_update(cx, args),
-    }
-}
-
-/// FT.ALIASUPDATE alias index
-pub fn alias_update(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (alias, catalog) = (args[1], cx.engine().catalog.current());
-    let mut index = catalog.index(args[2]).ok_or(NO_INDEX)?.clone();
-    // Redis Stack allows this, so a primary can send it.
-    if catalog.index(alias).is_some() && !cx.session.has_final_writes() {
-        return Err(ReplyError::new("Alias conflicts with an existing index name"));
-    }
-    catalog
-        .index_with_alias(alias)
-        .into_iter()
-        .chain([&index])
-        .try_for_each(|index| require_permission(cx, args, index))?;
-    index.aliases.insert(alias.to_vec());
-    apply(cx, "FT.ALIASUPDATE", &args[1..], |catalog| {
-        remove_alias_from(catalog, alias);
-        catalog.insert_index(index);
-    })
-}
-
-/// FT.ALIASDEL alias
-pub fn alias_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    remove_alias(cx, args, IfDone::Fail)
-}
-
-pub fn alias_del_if_present(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    remove_alias(cx, args, IfDone::Succeed)
-}
-
-fn remove_alias(cx: &mut Cx<'_>, args: &[&[u8]], if_done: IfDone) -> CommandResult {
-    match cx.engine().catalog.current().index_with_alias(args[1]) {
-        Some(index) => {
-            require_permission(cx, args, index)?;
-            apply(cx, "FT._ALIASDELIFX", &args[1..], |catalog| remove_alias_from(catalog, args[1]))
-        }
-        None => if_done.reply(cx, ReplyError::new("Alias does not exist")),
-    }
-}
-
-fn remove_alias_from(catalog: &mut Catalog, alias: &[u8]) {
-    if let Some(mut index) = catalog.index_with_alias(alias).cloned() {
-        index.aliases.remove(alias);
-        catalog.insert_index(index);
-    }
 }

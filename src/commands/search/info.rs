@@ -1,22 +1,94 @@
 //! FT.INFO and FT._LIST. Client libraries read some parts of FT.INFO by their position, so the order is that of Redis.
 
-use cairn_search::{Definition, Field, FieldKind, Language, Sorting};
+use cairn_search::{Decoder, Definition, Encoder, Field, FieldKind, Language, Sorting};
 
-use super::{IN_CLUSTER, find_live};
-use crate::acl::selector::READ;
-use crate::engine::search::LiveIndex;
-use crate::execution::acl_check::AllowedKeys;
+use super::NO_INDEX;
+use super::call::{Call, Runner, run_soon};
+use super::cluster::known_definitions;
+use super::matches::Stop;
+use crate::engine::Engine;
+use crate::engine::search::exchange;
+use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::{CommandResult, Cx};
-use crate::resp::{Protocol, ReplyWriter};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 const BYTES_PER_MB: f64 = (1 << 20) as f64;
 
 /// FT._LIST
-pub fn list(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let catalog = cx.engine().catalog.current();
-    cx.reply.set(catalog.indexes().len());
-    catalog.indexes().for_each(|index| write_text(&mut cx.reply, &index.name));
-    Ok(())
+pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run_soon(cx, &cx.engine().indexes.shards.coordinators, args, |runner, _, reply| {
+        let catalog = runner.engine.catalog.current();
+        let known = known_definitions(runner, &catalog.indexes, None)?;
+        reply.set(known.iter().count());
+        known.iter().for_each(|index| write_text(reply, &index.name));
+        Ok(())
+    })
+}
+
+/// The figures of an index on one shard, or on all shards.
+#[derive(Default)]
+pub(super) struct State {
+    documents: u64,
+    memory_bytes: u64,
+    failure_count: u64,
+    /// From 0 to 1. For several shards, the lowest.
+    progress: f64,
+    /// A key, and the reason.
+    last_failure: Option<[Vec<u8>; 2]>,
+}
+
+impl State {
+    /// If this node lacks the index, its progress is 0.
+    pub fn of(engine: &Engine, name: &[u8]) -> State {
+        let Some(live) = engine.indexes.find(name) else { return State::default() };
+        // Read the progress before the counts. Then a progress of 1 means that the counts include all documents.
+        let (progress, statistics, failures) = (live.progress(), live.statistics(), live.failures());
+        let last_failure = failures.last.map(|(key, error)| {
+            let field = live.definition().fields[error.field()].name.escape_ascii();
+            [key, format!("{error} in the field {field}").into_bytes()]
+        });
+        let (documents, memory_bytes) = (statistics.documents as u64, statistics.memory_bytes as u64);
+        State { documents, memory_bytes, failure_count: failures.count, progress, last_failure }
+    }
+
+    /// In a transaction or a script, fails if the cluster has other shards.
+    fn of_all_shards(runner: &Runner<'_, '_>, name: &[u8]) -> Result<State, Stop> {
+        let (engine, own) = (runner.engine, State::of(runner.engine, name));
+        let Some(layout) = engine.layout().filter(|layout| !layout.is_alone()) else { return Ok(own) };
+        runner.require_pool()?;
+        let mut sum =
+            if layout.shards.contains_key(&layout.myself) { own } else { State { progress: 1.0, ..State::default() } };
+        let others = layout.shards.keys().filter(|node| **node != layout.myself);
+        for reply in exchange::ask_all(engine, others.map(|node| (*node, vec![b"INFO", name]))).into_values() {
+            let state = State::decode(&reply.map_err(ReplyError::from)?).ok_or(DAMAGED_MESSAGE)?;
+            sum.documents += state.documents;
+            sum.memory_bytes += state.memory_bytes;
+            sum.failure_count += state.failure_count;
+            sum.progress = sum.progress.min(state.progress);
+            sum.last_failure = sum.last_failure.or(state.last_failure);
+        }
+        Ok(sum)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut encoder = Encoder::default();
+        [self.documents, self.memory_bytes, self.failure_count].into_iter().for_each(|number| encoder.number(number));
+        encoder.float(self.progress);
+        encoder.list(self.last_failure.iter().flatten(), |encoder, text| encoder.bytes(text));
+        encoder.finish()
+    }
+
+    fn decode(message: &[u8]) -> Option<State> {
+        Decoder::read_all(message, |decoder| {
+            Some(State {
+                documents: decoder.number()?,
+                memory_bytes: decoder.number()?,
+                failure_count: decoder.number()?,
+                progress: decoder.float()?,
+                last_failure: decoder.list::<_, Vec<_>>(|it| it.bytes().map(<[u8]>::to_vec))?.try_into().ok(),
+            })
+        })
+    }
 }
 
 /// Writes a status, as Redis does, unless a status cannot hold the text.
@@ -57,24 +129,32 @@ impl<'r> Map<'_, 'r> {
 
 /// FT.INFO index
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if cx.config().cluster_enabled {
-        return Err(IN_CLUSTER);
-    }
-    let (live, allowed) = (find_live(cx.engine(), args[1])?, AllowedKeys::of_call(cx.session, cx.command, args, READ));
-    let definition = live.definition();
-    Map::write(&mut cx.reply, |map| {
-        map.text("index_name", &live.name);
+    let call = Call::new(cx, args);
+    run_soon(cx, &cx.engine().indexes.shards.coordinators, args, move |runner, args, reply| {
+        let catalog = runner.engine.catalog.current();
+        let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
+        let index = known.find(args[1]).ok_or(NO_INDEX)?;
+        let mut state = State::of_all_shards(runner, &index.name)?;
+        // The error quotes a part of the value, so only users who may read the key get it.
+        state.last_failure.take_if(|[key, _]| !call.may_read(key));
+        write_info(reply, &index.name, &index.definition, state);
+        Ok(())
+    })
+}
+
+fn write_info(reply: &mut ReplyWriter<'_>, name: &[u8], definition: &Definition, state: State) {
+    Map::write(reply, |map| {
+        map.text("index_name", name);
         write_list(map.entry("index_options"), index_options(definition).map(str::as_bytes));
         Map::write(map.entry("index_definition"), |map| write_rule(map, definition));
         let attributes = map.entry("attributes");
         attributes.array(definition.fields.len());
         definition.fields.iter().for_each(|field| write_field(attributes, field));
-        write_state(map, &live, allowed.as_ref());
+        write_state(map, state);
         if let Some(words) = &definition.stop_words {
             write_list(map.entry("stopwords_list"), words.iter().map(Vec::as_slice));
         }
     });
-    Ok(())
 }
 
 fn given<const N: usize>(words: [(bool, &'static str); N]) -> impl Iterator<Item = &'static str> {
@@ -138,21 +218,15 @@ fn write_field(reply: &mut ReplyWriter<'_>, field: &Field) {
     }
 }
 
-fn write_state(map: &mut Map<'_, '_>, live: &LiveIndex, allowed: Option<&AllowedKeys>) {
-    // Read the progress before the counts. Then a progress of 1 means that the counts include all documents.
-    let (progress, statistics, failures) = (live.progress(), live.statistics(), live.failures());
-    map.entry("num_docs").unsigned(statistics.documents as u64);
-    map.entry("total_index_memory_sz_mb").double(statistics.memory_bytes as f64 / BYTES_PER_MB);
-    map.entry("hash_indexing_failures").unsigned(failures.count);
-    map.entry("indexing").integer((progress < 1.0).into());
-    map.entry("percent_indexed").double(progress);
-    // The error quotes a part of the value, so only users who may read the key get it.
-    let last = failures.last.filter(|(key, _)| allowed.is_none_or(|allowed| allowed.contains(key, READ)));
+fn write_state(map: &mut Map<'_, '_>, state: State) {
+    map.entry("num_docs").unsigned(state.documents);
+    map.entry("total_index_memory_sz_mb").double(state.memory_bytes as f64 / BYTES_PER_MB);
+    map.entry("hash_indexing_failures").unsigned(state.failure_count);
+    map.entry("indexing").integer((state.progress < 1.0).into());
+    map.entry("percent_indexed").double(state.progress);
     Map::write(map.entry("Index Errors"), |map| {
-        map.entry("indexing failures").unsigned(failures.count);
-        let (key, reason) = last.map_or((b"N/A".to_vec(), "N/A".into()), |(key, error)| {
-            (key, format!("{error} in the field {}", live.definition().fields[error.field()].name.escape_ascii()))
-        });
+        map.entry("indexing failures").unsigned(state.failure_count);
+        let [key, reason] = state.last_failure.unwrap_or_else(|| [b"N/A".to_vec(), b"N/A".to_vec()]);
         map.text("last indexing error", reason);
         map.entry("last indexing error key").bulk(&key);
     });

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_search::{Order, Query, QueryError, QueryOptions, SearchOptions, Snapshot};
+use cairn_search::{AggregateError, Order, Query, QueryError, QueryOptions, SearchOptions, Snapshot};
 
 use crate::base::clock;
+use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
 use crate::engine::search::{LiveIndex, SlotAccess, SlotBusy};
 use crate::execution::Cx;
@@ -18,6 +19,27 @@ pub(super) enum Stop {
     Interrupted,
     /// The index has changed as a whole, so the query must begin again.
     Outdated,
+}
+
+impl Stop {
+    pub fn into_error(self) -> ReplyError {
+        match self {
+            Stop::Failed(error) => error,
+            Stop::Interrupted | Stop::Outdated => QueryError::Stopped.into(),
+        }
+    }
+}
+
+impl From<AggregateError> for ReplyError {
+    fn from(error: AggregateError) -> ReplyError {
+        ReplyError::Text(error.to_string().into())
+    }
+}
+
+impl From<AggregateError> for Stop {
+    fn from(error: AggregateError) -> Stop {
+        if let AggregateError::Query(error) = error { error.into() } else { Stop::Failed(error.into()) }
+    }
 }
 
 impl From<ReplyError> for Stop {
@@ -88,7 +110,7 @@ pub(super) fn snapshot(
     if live.is_closed() { Err(Stop::Outdated) } else { Ok(snapshot) }
 }
 
-/// Returns all keys of an index. The command must hold all slots.
+/// Returns all keys of an index, except the hidden ones of a move. The command must hold all slots.
 pub(super) fn all_keys(cx: &mut Cx<'_>, live: &Arc<LiveIndex>) -> Result<Vec<Vec<u8>>, ReplyError> {
     index_own_writes(cx);
     let (engine, never) = (cx.engine(), &|| false);
@@ -101,12 +123,9 @@ pub(super) fn all_keys(cx: &mut Cx<'_>, live: &Arc<LiveIndex>) -> Result<Vec<Vec
         Err(Stop::Interrupted | Stop::Outdated) => unreachable!("the command holds all slots, and has no time limit"),
     };
     let query = Query::parse(b"*", live.definition(), &QueryOptions::default())?;
-    let options = SearchOptions {
-        order: Order::Age,
-        count: snapshot.document_count(),
-        scorer: None,
-        filter: None,
-        must_stop: never,
-    };
-    Ok(snapshot.search(&query, &options)?.hits.iter().map(|hit| hit.key.to_vec()).collect())
+    let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: never };
+    let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
+    let matches = snapshot.matches(&query, &options)?;
+    let keys = matches.iter().map(|found| found.key()).filter(|key| !hidden.contains(SlotId::of_key(key)));
+    Ok(keys.map(<[u8]>::to_vec).collect())
 }

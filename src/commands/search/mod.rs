@@ -1,25 +1,37 @@
 //! Handlers of the commands for indexes. The catalog has the definitions, and `engine/search/` the indexes.
 //!
+//! ```text
+//! query: `call` --> `task` parses it --> `scan` takes a snapshot --> `hits`, `aggregate` or the tags --> reply
+//!           +--> in a cluster, `cluster::coordinator` lets each shard run the task, and joins their parts
+//! ```
 //! Client libraries compare the texts of errors. So errors have the texts of Redis Stack, without a code such as ERR.
 
+mod aggregate;
+mod call;
+mod cluster;
 mod content;
 mod define;
+mod hits;
 mod info;
 mod matches;
-mod query;
 mod request;
+mod scan;
+mod selection;
+mod task;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
+pub use aggregate::{cursor_del, cursor_gc, cursor_read};
 use cairn_search::{DefinitionError, QueryError};
+pub use call::{aggregate, search, tag_values};
+pub use cluster::{shard_definitions, shard_info, shard_merge, shard_purge, shard_query};
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,
     create_if_missing, drop, drop_index, drop_index_if_present,
 };
 pub use info::{info, list};
-pub use query::search;
 
 use crate::engine::Engine;
 use crate::engine::search::LiveIndex;
@@ -28,7 +40,6 @@ use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
 
 const NO_INDEX: ReplyError = ReplyError::new("Unknown index name");
-const IN_CLUSTER: ReplyError = ReplyError::new("ERR indexes are not supported in cluster mode");
 
 impl From<DefinitionError> for ReplyError {
     fn from(error: DefinitionError) -> ReplyError {
@@ -44,17 +55,15 @@ impl From<QueryError> for ReplyError {
 
 /// Returns the index with this name or alias.
 fn find_live(engine: &Engine, name: &[u8]) -> Result<Arc<LiveIndex>, ReplyError> {
-    let by_alias = || engine.indexes.find(&engine.catalog.current().index_with_alias(name)?.name);
+    let by_alias = || engine.indexes.find(&engine.catalog.current().indexes.with_alias(name)?.name);
     engine.indexes.find(name).or_else(by_alias).ok_or(NO_INDEX)
 }
 
-/// Fails in cluster mode, and if the client has selected another database than 0.
+/// Fails if the client has selected another database than 0.
 fn require_indexed_keys(cx: &Cx<'_>) -> CommandResult {
-    if cx.config().cluster_enabled {
-        Err(IN_CLUSTER)
-    } else if cx.keyspace.db != INDEXED_DB {
-        Err(ReplyError::new("ERR indexes cover only the database 0. Select it first"))
-    } else {
+    if cx.keyspace.db == INDEXED_DB {
         Ok(())
+    } else {
+        Err(ReplyError::new("ERR indexes cover only the database 0. Select it first"))
     }
 }

@@ -115,3 +115,66 @@ fn bad_calls_change_nothing() {
     }
     assert_eq!((run(&mut server, "FT._LIST"), keys(&mut server, "*")), ("*1 +i".into(), ":2 d:1 d:2".into()));
 }
+
+/// Returns the reply without the lengths of its parts.
+fn words(server: &mut TestServer, line: &str) -> String {
+    let reply = run(server, line).replace("$-1", "nil");
+    reply.split(' ').filter(|word| !word.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+}
+
+fn server_with_rows() -> TestServer {
+    let mut server = TestServer::new();
+    for line in [
+        "HSET d:1 s Big g Red,Blue n 1.50 o x",
+        "HSET d:2 s big g red n 2",
+        "HSET d:3 s Cat n 10",
+        "HSET d:4 o y",
+        "FT.CREATE i SCHEMA s TEXT SORTABLE g TAG n NUMERIC",
+        "FT.SEARCH i *",
+    ] {
+        run(&mut server, line);
+    }
+    server
+}
+
+#[test]
+fn pipelines_read_the_index_and_the_keys() {
+    let mut server = server_with_rows();
+    for (steps, expected) in [
+        ("LOAD 5 @__key n AS m o SORTBY 1 @__key MAX 2", ":4 __key d:1 m 1.5 o x __key d:2 m 2"),
+        ("LOAD * SORTBY 2 @n ASC LIMIT 0 1", ":4 n 1.5 s Big g Red,Blue o x"),
+        ("GROUPBY 1 @s REDUCE SUM 1 @n AS t SORTBY 2 @s DESC", ":3 s cat t 10 s big t 3.5 s nil t nan"),
+        ("FILTER exists(@g) APPLY split(@g) AS c GROUPBY 1 @c SORTBY 1 @c", ":3 c Blue c Red c red"),
+        ("GROUPBY 0 REDUCE AVG 1 @n", ":1 __generated_aliasavgn 4.5"),
+        // Redis ends its reply at the first row that lacks the value.
+        ("APPLY @n*2 AS m SORTBY 1 @m LIMIT 2 5", ":4 n 10 m 20"),
+        ("FILTER @n>1.7 LIMIT 0 0", ":2"),
+        ("APPLY @o AS m", "-Property `o` not loaded nor in pipeline"),
+        ("FILTER @n==10 APPLY @s*2 AS m", "-Cannot convert 'cat' to a number"),
+        ("GROUPBY 1 g", "-Bad arguments for GROUPBY: expected a property that begins with @"),
+    ] {
+        assert_eq!(words(&mut server, &format!("FT.AGGREGATE i * {steps}")), expected, "{steps}");
+    }
+    run(&mut server, "HDEL d:1 g");
+    assert_eq!(words(&mut server, "FT.TAGVALS i g"), "red");
+}
+
+#[test]
+fn a_cursor_keeps_its_rows_for_one_user() {
+    let mut server = server_with_rows();
+    let first = words(&mut server, "FT.AGGREGATE i * SORTBY 1 @n WITHCURSOR COUNT 1");
+    let id = first.strip_prefix(":4 n 1.5 :").unwrap();
+    run(&mut server, "DEL d:2");
+    run(&mut server, "ACL SETUSER other on nopass +@all ~d:3");
+    server.run_as(1, "AUTH other any");
+    assert!(server.run_as(1, &format!("FT.CURSOR READ i {id}")).starts_with("-Cursor not found"));
+    assert!(server.run_as(1, "FT.AGGREGATE i * LOAD 1 n").starts_with("*2\r\n:1\r\n"));
+    assert_eq!(server.run_as(1, "FT.TAGVALS i g"), "*0\r\n");
+    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id}")), format!(":4 n 2 :{id}"));
+    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id} COUNT 5")), ":4 n 10 :0");
+    assert_eq!(words(&mut server, &format!("FT.CURSOR DEL i {id}")), "-Cursor does not exist");
+    let replies: Vec<String> = (0..129).map(|_| words(&mut server, "FT.AGGREGATE i * WITHCURSOR COUNT 1")).collect();
+    assert!(replies[128].contains("at most 128 cursors"), "{}", replies[128]);
+    assert_eq!(words(&mut server, &format!("FT.CURSOR DEL i {}", replies[0].strip_prefix(":3 :").unwrap())), "+OK");
+    assert!(words(&mut server, "FT.AGGREGATE i * WITHCURSOR COUNT 1").starts_with(":3"));
+}

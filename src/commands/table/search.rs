@@ -18,6 +18,15 @@ const fn of_stream(command: CommandSpec) -> CommandSpec {
     command.doc("2.0.0", "Repeats a change of an index on a replica.", "O(1)").system()
 }
 
+/// A subcommand with which the nodes of a cluster ask each other.
+const fn of_shard(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
+    CommandSpec { categories: 0, ..row(name, arity, flags | ADMIN | NOSCRIPT | NO_MULTI, handler) }.system()
+}
+
+const fn container(name: &'static str, flags: Flags, categories: Categories) -> CommandSpec {
+    CommandSpec { flags: flags | MODULE, categories, ..CommandSpec::container(CommandGroup::Search, name) }
+}
+
 const CHANGES: Flags = WRITE | ALL_SLOTS;
 const ADDS: Flags = CHANGES | DENYOOM;
 
@@ -32,6 +41,11 @@ const FIELD: ArgSpec = block(
         string("option").optional().multiple(),
     ],
 );
+const CURSOR: ArgSpec = integer("cursor");
+const PARAMS: ArgSpec =
+    block("params", &[integer("count"), string("name-or-value").multiple()]).token("PARAMS").optional();
+const TIMEOUT: ArgSpec = integer("milliseconds").token("TIMEOUT").optional();
+const DIALECT: ArgSpec = integer("dialect").token("DIALECT").optional();
 const FILLS: &str = "O(1). A background job then reads all keys";
 
 pub static ROWS: &[CommandSpec] = &[
@@ -47,6 +61,45 @@ pub static ROWS: &[CommandSpec] = &[
     of_stream(row("ft._createifnx", -4, ADDS, search::create_if_missing)),
     of_stream(dropping("ft._dropindexifx", search::drop_index_if_present)),
     row("ft._list", 1, READONLY, search::list).doc("2.0.0", "Returns the names of all indexes.", "O(N), N: indexes"),
+    container("ft._shard", 0, 0)
+        .doc("2.0.0", "Questions between the nodes of a cluster.", "O(1)")
+        .system()
+        .subcommands(&[
+            of_shard("definitions", 3, 0, search::shard_definitions).doc(
+                "2.0.0",
+                "Returns the definitions with their versions.",
+                "O(N), N: indexes",
+            ),
+            of_shard("info", 3, 0, search::shard_info).doc("2.0.0", "Returns the figures of this shard.", "O(1)"),
+            of_shard("merge", 3, CHANGES, search::shard_merge).doc(
+                "2.0.0",
+                "Takes newer definitions.",
+                "O(N), N: indexes",
+            ),
+            of_shard("purge", 3, CHANGES, search::shard_purge).doc(
+                "2.0.0",
+                "Removes the keys of an index.",
+                "O(N), N: keys",
+            ),
+            of_shard("query", -6, READONLY | SCANS_SLOTS, search::shard_query).doc(
+                "2.0.0",
+                "Returns the part of this shard for a query.",
+                "O(N), N: matches",
+            ),
+        ]),
+    row("ft.aggregate", -3, READONLY | SCANS_SLOTS, search::aggregate)
+        .doc("1.1.0", "Groups, transforms and sorts the documents that match a query.", "O(N), N: matches")
+        .args(&[
+            INDEX,
+            string("query"),
+            string("step").optional().multiple(),
+            block("cursor", &[integer("count").token("COUNT").optional(), integer("idle").token("MAXIDLE").optional()])
+                .token("WITHCURSOR")
+                .optional(),
+            PARAMS,
+            TIMEOUT,
+            DIALECT,
+        ]),
     row("ft.aliasadd", 3, ADDS, search::alias_add)
         .doc("1.0.0", "Gives an index another name.", "O(1)")
         .args(&[ALIAS, INDEX]),
@@ -70,6 +123,19 @@ pub static ROWS: &[CommandSpec] = &[
             string("option").optional().multiple(),
             word("schema", "SCHEMA"),
             FIELD.multiple(),
+        ]),
+    container("ft.cursor", READONLY, category::SEARCH)
+        .doc("1.1.0", "Commands for the cursors of FT.AGGREGATE.", "O(1)")
+        .subcommands(&[
+            row("del", 4, READONLY, search::cursor_del)
+                .doc("1.1.0", "Removes a cursor.", "O(1)")
+                .args(&[INDEX, CURSOR]),
+            row("gc", -3, READONLY, search::cursor_gc)
+                .doc("1.1.0", "Removes the idle cursors.", "O(N), N: cursors")
+                .args(&[INDEX]),
+            row("read", -4, READONLY, search::cursor_read)
+                .doc("1.1.0", "Returns the next rows of a cursor.", "O(N), N: rows")
+                .args(&[INDEX, CURSOR, integer("count").token("COUNT").optional()]),
         ]),
     dropping("ft.drop", search::drop)
         .doc("1.0.0", "Removes an index, and by default its keys.", "O(N), N: removed keys")
@@ -96,9 +162,12 @@ pub static ROWS: &[CommandSpec] = &[
             .token("SORTBY")
             .optional(),
             block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
-            block("params", &[integer("count"), string("name-or-value").multiple()]).token("PARAMS").optional(),
-            integer("milliseconds").token("TIMEOUT").optional(),
-            integer("dialect").token("DIALECT").optional(),
+            PARAMS,
+            TIMEOUT,
+            DIALECT,
             string("option").optional().multiple(),
         ]),
+    row("ft.tagvals", 3, READONLY | SCANS_SLOTS, search::tag_values)
+        .doc("1.0.0", "Returns the different tags in a field.", "O(N), N: documents")
+        .args(&[INDEX, string("field")]),
 ];

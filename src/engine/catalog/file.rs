@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use cairn_search::NamedDefinition;
+use cairn_search::{Definitions, NamedDefinition};
 
 use super::Catalog;
 use crate::engine::script::flags;
@@ -132,12 +132,12 @@ fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), libraries::LibrariesErr
         let (codes, length) = libraries::decode_first(&bytes[end..])?;
         for code in codes {
             let name = match NamedDefinition::decode(&code) {
-                Some(index) => (true, index.name),
-                // The caller reports a definition that this version cannot read.
-                None if NamedDefinition::is_encoded(&code) => (true, code.clone()),
+                Some(index) => (1, index.name),
+                // The versions, or a definition that this release cannot read. The caller reports the latter.
+                None if Definitions::is_item(&code) => (2, code.clone()),
                 None => {
                     let header = flags::parse_library_header(&code).map_err(|_| libraries::LibrariesError::Format)?;
-                    (false, header.name.into_bytes())
+                    (0, header.name.into_bytes())
                 }
             };
             by_name.insert(name, code);

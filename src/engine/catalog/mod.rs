@@ -1,5 +1,6 @@
 //! The *catalog*: the part of the data set that belongs to no slot. It has the libraries of functions, and the
 //! definitions of indexes. Files and full syncs carry it as a list of *items*, one for each library and each index.
+//! In a cluster, a last item has the versions of the indexes.
 //!
 //! A change replaces the whole catalog. So a running function keeps its library, and a failed change has no effect. If
 //! there is a log, a file next to the log stores the catalog, see [`CatalogFile`].
@@ -9,7 +10,7 @@ pub mod file;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_search::NamedDefinition;
+use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -22,7 +23,7 @@ use crate::log::storage::Storage;
 pub struct Catalog {
     libraries: BTreeMap<Arc<str>, Arc<Library>>,
     functions: BTreeMap<Arc<str>, Arc<Function>>,
-    indexes: BTreeMap<Vec<u8>, Arc<CatalogIndex>>,
+    pub indexes: Definitions,
 }
 
 impl Catalog {
@@ -30,45 +31,15 @@ impl Catalog {
         self.libraries.values().map(|library| &**library)
     }
 
-    /// Returns the stored forms: the code of each library, and then each index.
+    /// Returns the stored forms: the code of each library, and then the items of the indexes.
     pub fn items(&self) -> impl Iterator<Item = &[u8]> {
         let codes = self.libraries().map(|library| &library.code.code[..]);
-        codes.chain(self.indexes.values().map(|index| &index.item[..]))
+        codes.chain(self.indexes.items())
     }
 
     /// Returns a hash of all items. It is never 0.
     pub fn digest(&self) -> u64 {
         self.items().fold(0, |digest, item| xxh3_64_with_seed(item, digest)) | 1
-    }
-
-    pub fn indexes(&self) -> impl ExactSizeIterator<Item = &NamedDefinition> {
-        self.indexes.values().map(|index| &index.named)
-    }
-
-    pub fn index(&self, name: &[u8]) -> Option<&NamedDefinition> {
-        self.indexes.get(name).map(|index| &index.named)
-    }
-
-    pub fn index_with_alias(&self, alias: &[u8]) -> Option<&NamedDefinition> {
-        self.indexes().find(|index| index.aliases.contains(alias))
-    }
-
-    /// Finds an index by its name, or else by an alias.
-    pub fn find_index(&self, name: &[u8]) -> Option<&NamedDefinition> {
-        self.index(name).or_else(|| self.index_with_alias(name))
-    }
-
-    /// Adds an index, or replaces the index with the same name.
-    pub fn insert_index(&mut self, named: NamedDefinition) {
-        self.indexes.insert(named.name.clone(), Arc::new(CatalogIndex { item: named.encode(), named }));
-    }
-
-    pub fn remove_index(&mut self, name: &[u8]) {
-        self.indexes.remove(name);
-    }
-
-    pub fn clear_indexes(&mut self) {
-        self.indexes.clear();
     }
 
     pub fn clear_libraries(&mut self) {
@@ -112,12 +83,6 @@ impl Catalog {
         }
         removed.is_some()
     }
-}
-
-#[derive(Debug)]
-struct CatalogIndex {
-    named: NamedDefinition,
-    item: Vec<u8>,
 }
 
 fn lowercase(name: &str) -> String {

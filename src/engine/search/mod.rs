@@ -4,8 +4,11 @@
 //! updates the indexes with the keys that it has changed (`store/indexer.rs`). If any key may have changed, as after
 //! FT.CREATE or a full sync, the slot becomes stale. Then a background job compares it with the index, and queries wait.
 
+pub mod cursors;
+pub mod exchange;
 mod live_index;
 pub mod rows;
+pub mod shards;
 mod slot_access;
 mod stale_slots;
 
@@ -14,8 +17,10 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 
+use self::cursors::Cursors;
 pub use self::live_index::LiveIndex;
 use self::live_index::Origin;
+use self::shards::Shards;
 pub use self::slot_access::{SlotAccess, SlotBusy};
 use super::Engine;
 use super::pool::Pool;
@@ -31,6 +36,8 @@ pub struct Indexes {
     live: ArcSwap<Vec<Arc<LiveIndex>>>,
     /// Only a server that has loaded its data has this. The engines of tools and of full syncs keep no indexes.
     host: OnceLock<Arc<Host>>,
+    pub cursors: Cursors,
+    pub shards: Shards,
 }
 
 /// What the background jobs need.
@@ -62,17 +69,19 @@ impl Indexes {
             return;
         };
         let (catalog, old) = (engine.catalog.current(), self.all());
-        // A cluster node has only some of the keys, so it builds no index.
-        let definitions = catalog.indexes().filter(|_| !engine.config.load().cluster_enabled);
-        let live = definitions.map(|named| match self.find(&named.name) {
+        let live = catalog.indexes.iter().map(|named| match self.find(&named.name) {
             Some(kept) if origin == Origin::Command && Arc::ptr_eq(kept.definition(), &named.definition) => kept,
             _ => Arc::new(LiveIndex::new(named, host.clone(), origin, engine.keyspace.occupied.iter())),
         });
         let live = Arc::new(live.collect::<Vec<_>>());
         self.live.store(live.clone());
         engine.keyspace.set_indexed(self.clone(), !live.is_empty());
-        old.iter().filter(|index| !live.iter().any(|kept| Arc::ptr_eq(kept, index))).for_each(LiveIndex::close);
+        let is_kept = |index: &Arc<LiveIndex>| self.find(&index.name).is_some_and(|kept| Arc::ptr_eq(&kept, index));
+        old.iter().filter(|index| !is_kept(index)).for_each(LiveIndex::close);
         live.iter().for_each(LiveIndex::schedule);
+        if engine.cluster.is_enabled() && !catalog.indexes.is_empty() {
+            exchange::wake(&engine);
+        }
     }
 
     pub fn all(&self) -> Arc<Vec<Arc<LiveIndex>>> {

@@ -3,3 +3,5 @@
 pub mod bus;
 pub mod migrate;
 mod moves;
+mod peer;
+mod shard_links;

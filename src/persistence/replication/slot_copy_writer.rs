@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_search::Definitions;
+
 use super::full_sync::{check_catalog, check_keys};
 use crate::base::memory;
 use crate::config::Config;
@@ -22,6 +24,7 @@ use crate::persistence::live_reader::{LiveReader, ReaderGroup};
 use crate::persistence::live_slots::RecordEncoder;
 use crate::persistence::snapshot::SnapshotStats;
 use crate::replication::slot_copy::{self, CopyStart, FrameBuilder};
+use crate::types::features::Feature;
 
 /// A frame is sent when the next records would make it longer than this.
 const FRAME_BYTES: usize = 128 << 10;
@@ -44,7 +47,10 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
         keys: AtomicU64::new(0),
         key_delay: Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0)) * reader_count as u32,
     };
-    catalog.items().try_for_each(|code| output.send(|| slot_copy::encode_catalog_item(code)))?;
+    // A replica without indexes cannot read the versions of removed ones.
+    let lacks_indexes = full_sync.content.missing.contains(Feature::Search);
+    let mut items = catalog.items().filter(|item| !(lacks_indexes && Definitions::is_item(item)));
+    items.try_for_each(|code| output.send(|| slot_copy::encode_catalog_item(code)))?;
     let outcome = std::thread::scope(|scope| {
         let spawn = |reader| {
             let output = &output;

@@ -145,7 +145,7 @@ fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: 
     let existing = client.run(&["FT._LIST"]);
     let is_kept_out =
         Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
-    if existing.is_err() || is_kept_out || view::read_if_cluster(client)?.is_some() {
+    if existing.is_err() || is_kept_out {
         Err(format!(
             "{address} or one of its replicas cannot hold the index \"{}\". See docs/search.md.",
             name.escape_ascii()
@@ -221,7 +221,8 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
     if primaries.iter().any(|primary| primary.pipeline.has_broken_keys()) {
         source.for_each_key(|db, saved| primaries[owners.of_key(saved.key)].resend_if_broken(db, saved))?;
     }
-    primaries.iter_mut().try_for_each(|primary| primary.create_indexes(source))?;
+    // In a cluster, one node passes the definitions on to the others.
+    primaries.iter_mut().take(1).try_for_each(|primary| primary.create_indexes(source))?;
     Ok(expired_count)
 }
 
@@ -260,15 +261,8 @@ impl Primary {
 
     fn create_indexes(&mut self, source: &Source) -> Result<(), String> {
         for index in source.indexes.values() {
-            let arguments = index.definition.arguments.iter().map(Vec::as_slice);
             run_with_retries(&mut self.client, &[b"SELECT", b"0"])?;
-            run_with_retries(
-                &mut self.client,
-                &[b"FT.CREATE", &index.name[..]].into_iter().chain(arguments).collect::<Vec<_>>(),
-            )?;
-            for alias in &index.aliases {
-                run_with_retries(&mut self.client, &[b"FT.ALIASUPDATE", alias, &index.name])?;
-            }
+            index.commands("FT.CREATE").try_for_each(|command| run_with_retries(&mut self.client, &command))?;
         }
         Ok(())
     }

@@ -36,6 +36,6 @@ impl Definition {
     fn accepts<'v>(&self, key: &'v [u8], mut get: impl FnMut(&[u8]) -> Option<Scalar<'v>>) -> bool {
         let Some(filter) = &self.filter else { return true };
         let value = |name: &Vec<u8>| if name == b"__key" { Some(Scalar::Text(key.into())) } else { get(name) };
-        filter.holds(&filter.properties().iter().map(value).collect::<Vec<_>>())
+        filter.test(&filter.properties().iter().map(value).collect::<Vec<_>>()).unwrap_or(false)
     }
 }

@@ -3,10 +3,12 @@
 mod filter;
 mod named;
 mod parse;
+mod set;
 
 use std::collections::BTreeSet;
 
 pub use self::named::NamedDefinition;
+pub use self::set::{Change, Definitions, Version};
 use crate::expression::Expression;
 use crate::text::Language;
 

@@ -21,8 +21,15 @@ pub struct NamedDefinition {
 
 impl NamedDefinition {
     /// Returns true if the bytes begin like the result of [`NamedDefinition::encode`].
-    pub fn is_encoded(bytes: &[u8]) -> bool {
+    pub(super) fn is_encoded(bytes: &[u8]) -> bool {
         bytes.starts_with(START)
+    }
+
+    /// Returns the commands that create the index with its aliases. `create` is the name of the first command.
+    pub fn commands<'a>(&'a self, create: &'a str) -> impl Iterator<Item = Vec<&'a [u8]>> {
+        let arguments = self.definition.arguments.iter().map(Vec::as_slice);
+        let first = [create.as_bytes(), &self.name].into_iter().chain(arguments).collect();
+        [first].into_iter().chain(self.aliases.iter().map(|alias| vec![&b"FT.ALIASUPDATE"[..], alias, &self.name]))
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Expressions such as `@price * 2 > 10 && startswith(@name, "a")`. The option FILTER of FT.CREATE has one.
+//! Expressions such as `@price * 2 > 10 && startswith(@name, "a")`. FT.CREATE and FT.AGGREGATE use them.
 
 mod functions;
 mod parse;
@@ -69,12 +69,9 @@ impl Expression {
         Evaluation { expression: self, values, is_lenient: false, bytes: &Cell::new(0) }.value(&self.root)
     }
 
-    /// Evaluates the expression as a condition. A comparison with a missing property is false. Any other error makes
-    /// the whole result false.
-    pub fn holds(&self, values: &[Option<Scalar<'_>>]) -> bool {
-        Evaluation { expression: self, values, is_lenient: true, bytes: &Cell::new(0) }
-            .truth(&self.root)
-            .unwrap_or(false)
+    /// Evaluates the expression as a condition. A comparison with a missing property is false.
+    pub fn test(&self, values: &[Option<Scalar<'_>>]) -> Result<bool, Error> {
+        Evaluation { expression: self, values, is_lenient: true, bytes: &Cell::new(0) }.truth(&self.root)
     }
 }
 

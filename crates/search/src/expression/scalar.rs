@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::hash::Hasher;
 
 use crate::number::parse_number;
 
@@ -60,8 +61,59 @@ impl Scalar<'_> {
         }
     }
 
+    /// Returns the memory of an owned copy, without the value itself.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Scalar::List(items) => size_of_val(&items[..]) + items.iter().map(Scalar::heap_bytes).sum::<usize>(),
+            _ => self.text_bytes(),
+        }
+    }
+
+    pub fn into_owned(self) -> Scalar<'static> {
+        match self {
+            Scalar::Null => Scalar::Null,
+            Scalar::Number(number) => Scalar::Number(number),
+            Scalar::Text(text) => text.into_owned().into(),
+            Scalar::List(items) => Scalar::List(items.into_iter().map(Scalar::into_owned).collect()),
+        }
+    }
+
+    /// The order for sorting and grouping: null, numbers, NaN, texts, lists.
+    #[inline]
+    pub fn total_order(&self, other: &Scalar<'_>) -> Ordering {
+        let rank = |value: &Scalar<'_>| match value {
+            Scalar::Null => 0,
+            Scalar::Number(number) => 1 + u8::from(number.is_nan()),
+            Scalar::Text(_) => 3,
+            Scalar::List(_) => 4,
+        };
+        match (self, other) {
+            (Scalar::Number(one), Scalar::Number(other)) if let Some(order) = one.partial_cmp(other) => order,
+            (Scalar::Text(one), Scalar::Text(other)) => one.cmp(other),
+            (Scalar::List(one), Scalar::List(other)) => Scalar::total_order_of_lists(one, other),
+            _ => rank(self).cmp(&rank(other)),
+        }
+    }
+
+    pub(crate) fn total_order_of_lists(one: &[Scalar<'_>], other: &[Scalar<'_>]) -> Ordering {
+        let mut orders = one.iter().zip(other).map(|(one, other)| one.total_order(other));
+        orders.find(|order| order.is_ne()).unwrap_or(one.len().cmp(&other.len()))
+    }
+
+    /// Values that are equal in [`Scalar::total_order`] have the same hash.
+    #[inline]
+    pub(crate) fn hash(&self, hasher: &mut impl Hasher) {
+        match self {
+            // Adding 0 turns -0 into 0.
+            Scalar::Number(number) if !number.is_nan() => hasher.write_u64((number + 0.0).to_bits()),
+            Scalar::Null | Scalar::Number(_) => hasher.write_u8(0),
+            Scalar::Text(text) => hasher.write(text),
+            Scalar::List(items) => items.iter().for_each(|item| item.hash(hasher)),
+        }
+    }
+
     /// Returns a copy that shares the texts.
-    pub(super) fn borrowed(&self) -> Scalar<'_> {
+    pub(crate) fn borrowed(&self) -> Scalar<'_> {
         match self {
             Scalar::Null => Scalar::Null,
             Scalar::Number(number) => Scalar::Number(*number),

@@ -2,6 +2,7 @@
 
 mod best;
 mod closeness;
+mod matches;
 mod order;
 mod plan;
 mod score;
@@ -11,11 +12,14 @@ mod set;
 use std::sync::Arc;
 
 use self::best::Best;
+use self::matches::SegmentMatches;
+pub use self::matches::{Match, Matches};
 use self::order::{Candidate, compare, first_by_field};
 pub use self::order::{Order, SortValue};
 use self::plan::{Planner, Step};
 use self::score::Bm25;
 use self::select::Selector;
+use self::set::Set;
 use crate::definition::Definition;
 use crate::error::QueryError;
 use crate::index::{Index, SegmentVersion, Snapshot};
@@ -35,6 +39,17 @@ pub enum Scorer {
     Tangent(f64),
     /// Only the score of the document.
     Document,
+}
+
+impl Scorer {
+    /// Returns the score for the reply. `highest` is the highest score among all matches.
+    fn scale(self, score: f64, highest: f64) -> f64 {
+        match self {
+            Scorer::Normalized if highest > 0.0 => (score / highest).min(1.0),
+            Scorer::Tangent(divisor) => (score / divisor).tanh(),
+            _ => score,
+        }
+    }
 }
 
 /// Gets the slot and the key of a match. Returns false to leave it out, also from the total.
@@ -78,6 +93,30 @@ struct SegmentView<'s> {
 struct Context<'c, 's> {
     segments: Vec<SegmentView<'s>>,
     meter: Meter<'c>,
+}
+
+impl<'s> Context<'_, 's> {
+    fn plan(&self, query: &Query, scorer: Option<Scorer>) -> Result<Step<'s>, QueryError> {
+        Planner::new(self, scorer.is_some_and(|scorer| scorer != Scorer::Document)).plan(&query.root)
+    }
+
+    /// Returns `None` if each score is 0.
+    fn scoring<'p>(&self, root: &'p Step<'s>, scorer: Option<Scorer>) -> Option<Scoring<'p, 's>> {
+        let scorer = scorer.filter(|scorer| *scorer == Scorer::Document || root.has_scores())?;
+        let document_count = self.segments.iter().map(|view| view.part.live_count()).sum();
+        let total_length = self.segments.iter().map(|view| view.part.live_length(view.inverted)).sum();
+        Some(Scoring { root, bm25: Bm25::new(document_count, total_length), scorer })
+    }
+
+    /// Returns the matches in one segment that are not removed, and that pass the filter.
+    fn live_matches(&self, index: usize, root: &Step<'_>, filter: Option<KeyFilter<'_>>) -> Result<Set, QueryError> {
+        let (mut matches, part) = (Selector { context: self, index }.select(root, None)?, self.segments[index].part);
+        matches.subtract_bitmap(&part.removed.documents);
+        if let Some(filter) = filter {
+            matches.retain(|document| filter(part.segment.slot(document), part.segment.key(document)));
+        }
+        Ok(matches)
+    }
 }
 
 /// A query that can score documents.
@@ -132,20 +171,39 @@ impl Query {
 }
 
 impl Snapshot {
-    /// The query must have been parsed with the definition of the index.
-    pub fn search(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
-        let mut context =
-            Context { segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(options.must_stop) };
+    fn context<'c>(&self, must_stop: &'c dyn Fn() -> bool) -> Result<Context<'c, '_>, QueryError> {
+        let mut context = Context { segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(must_stop) };
         for part in &self.parts {
             context.meter.spend(part.segment.raw_bytes())?;
             context.segments.push(SegmentView { part, inverted: part.segment.invert(&self.definition, self.seed) });
         }
-        let scorer = options.scorer.filter(|_| options.count > 0);
-        let root = Planner::new(&context, scorer.is_some_and(|scorer| scorer != Scorer::Document)).plan(&query.root)?;
-        let scoring = scorer.filter(|scorer| *scorer == Scorer::Document || root.has_scores()).map(|scorer| {
-            let total_length = context.segments.iter().map(|view| view.part.live_length(view.inverted)).sum();
-            Scoring { root: &root, bm25: Bm25::new(self.document_count(), total_length), scorer }
-        });
+        Ok(context)
+    }
+
+    /// Returns all matches. Ignores the order and the count of the options.
+    pub fn matches(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Matches<'_>, QueryError> {
+        let context = self.context(options.must_stop)?;
+        let root = context.plan(query, options.scorer)?;
+        let (scoring, mut all) = (context.scoring(&root, options.scorer), Vec::new());
+        for (index, view) in context.segments.iter().enumerate() {
+            let documents = context.live_matches(index, &root, options.filter)?.list().into_owned();
+            let scores =
+                scoring.as_ref().map(|scoring| scoring.scores(Selector { context: &context, index }, &documents));
+            let scores = scores.transpose()?.unwrap_or_default();
+            all.push(SegmentMatches { segment: &view.part.segment, inverted: view.inverted, documents, scores });
+        }
+        if let Some(Scoring { scorer, .. }) = scoring {
+            let highest = all.iter().flat_map(|part| &part.scores).fold(0.0, |highest, score| score.max(highest));
+            all.iter_mut().flat_map(|part| &mut part.scores).for_each(|score| *score = scorer.scale(*score, highest));
+        }
+        Ok(Matches(all))
+    }
+
+    /// The query must have been parsed with the definition of the index.
+    pub fn search(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
+        let (context, scorer) = (self.context(options.must_stop)?, options.scorer.filter(|_| options.count > 0));
+        let root = context.plan(query, scorer)?;
+        let scoring = context.scoring(&root, scorer);
         let scores_all =
             scoring.as_ref().filter(|scoring| options.order == Order::Score || scoring.scorer == Scorer::Normalized);
         let mut best = Best::new(options.count.max(1), |one: &Candidate<'_>, other: &Candidate<'_>| {
@@ -154,11 +212,7 @@ impl Snapshot {
         let (mut total, mut highest) = (0, 0.0_f64);
         for (index, view) in context.segments.iter().enumerate() {
             let (selector, segment) = (Selector { context: &context, index }, &view.part.segment);
-            let mut matches = selector.select(&root, None)?;
-            matches.subtract_bitmap(&view.part.removed.documents);
-            if let Some(filter) = options.filter {
-                matches.retain(|document| filter(segment.slot(document), segment.key(document)));
-            }
+            let matches = context.live_matches(index, &root, options.filter)?;
             total += matches.count();
             if options.count == 0 {
                 continue;
@@ -198,11 +252,7 @@ impl Snapshot {
             slot: self.parts[segment].segment.slot(document),
             id,
             key: self.parts[segment].segment.key(document),
-            score: match scorer {
-                Some(Scorer::Normalized) if highest > 0.0 => (score / highest).min(1.0),
-                Some(Scorer::Tangent(divisor)) => (score / divisor).tanh(),
-                _ => score,
-            },
+            score: scorer.map_or(score, |scorer| scorer.scale(score, highest)),
             sort_value: value,
         };
         Ok(Hits { total, hits: candidates.into_iter().map(hit).collect() })

@@ -29,6 +29,7 @@ use tokio::sync::mpsc;
 use self::actions::BusDriver;
 use self::connections::{LinkTask, Links};
 pub use self::hand_over::hand_over;
+use super::shard_links::PooledLinks;
 use crate::base::{random, supervisor};
 use crate::cluster::step::Origin;
 use crate::cluster::{ClusterState, Input};
@@ -75,6 +76,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     let (tasks, received) = mpsc::unbounded_channel();
     let mover = Arc::new(Mover::new(engine.clone()));
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
+    engine.indexes.shards.links.get_or_init(|| Box::new(PooledLinks::default()));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
         role::follow(engine, address, Origin::OtherShard);

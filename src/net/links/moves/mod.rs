@@ -7,7 +7,6 @@
 //! [`Mover::run`] is called by the thread that changed the cluster state, so it never waits.
 
 mod export;
-mod peer;
 pub(super) mod removal;
 pub(super) mod strays;
 
@@ -21,6 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use self::export::{ExportHandle, Order};
+use super::peer;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::moves::protocol::migrate_words;

@@ -40,7 +40,11 @@ pub(super) fn read_nodes(engine: &Engine, address: &NodeAddress) -> io::Result<S
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn log_in(engine: &Engine, address: &NodeAddress, timeout: Duration) -> io::Result<BufReader<BlockingStream>> {
+pub(super) fn log_in(
+    engine: &Engine,
+    address: &NodeAddress,
+    timeout: Duration,
+) -> io::Result<BufReader<BlockingStream>> {
     let failed = |error| io::Error::other(format!("Unable to connect to {}:{}: {error}", address.ip, address.port));
     let config = engine.config.load();
     let connector = engine.tls.connector(config.tls_replication)?;

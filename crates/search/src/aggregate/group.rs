@@ -1,0 +1,140 @@
+//! Collects rows in groups, for GROUPBY. If a key is a list, the row counts once for each of its items.
+
+use std::hash::{BuildHasher, Hasher};
+
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+use smallvec::SmallVec;
+
+use super::arrange::{Row, decode_age, encode_age};
+use super::pipeline::Grouping;
+use super::reducers::State;
+use super::{Age, Cell, check_memory};
+use crate::error::AggregateError as Error;
+use crate::expression::Scalar;
+use crate::meter::Meter;
+use crate::wire::{Decoder, Encoder};
+
+const NULL: &Scalar<'static> = &Scalar::Null;
+
+type Key<'k, 'v> = SmallVec<[&'k Scalar<'v>; 4]>;
+
+struct Group {
+    hash: u64,
+    key: Box<[Scalar<'static>]>,
+    /// The age of its oldest row.
+    age: Age,
+    states: Box<[State]>,
+}
+
+pub(super) struct Groups<'p> {
+    grouping: &'p Grouping,
+    groups: HashTable<Group>,
+    seed: u64,
+    bytes: usize,
+}
+
+impl<'p> Groups<'p> {
+    pub fn new(grouping: &'p Grouping, seed: u64) -> Groups<'p> {
+        Groups { grouping, groups: HashTable::new(), seed, bytes: 0 }
+    }
+
+    #[inline]
+    pub fn add(&mut self, age: Age, row: &[Cell<'_>], meter: &Meter<'_>) -> Result<(), Error> {
+        let key: Key<'_, '_> =
+            self.grouping.keys.iter().map(|[input, _]| row[*input].as_ref().unwrap_or(NULL)).collect();
+        if key.iter().any(|value| matches!(value, Scalar::List(_))) {
+            self.add_each_item(key, age, row, meter)
+        } else {
+            self.add_to(&key, age, row)
+        }
+    }
+
+    /// Adds the row to each combination of the items of its lists.
+    fn add_each_item(&mut self, key: Key<'_, '_>, age: Age, row: &[Cell<'_>], meter: &Meter<'_>) -> Result<(), Error> {
+        let choices = key.iter().map(|value| match value {
+            Scalar::List(items) if items.is_empty() => std::slice::from_ref(NULL),
+            Scalar::List(items) => &items[..],
+            value => std::slice::from_ref(*value),
+        });
+        let (choices, mut positions) = (choices.collect::<Vec<_>>(), vec![0; key.len()]);
+        loop {
+            meter.spend(16 * row.len())?;
+            let key: Key<'_, '_> = choices.iter().zip(&positions).map(|(items, at)| &items[*at]).collect();
+            self.add_to(&key, age, row)?;
+            let Some(next) = (0..key.len()).rfind(|at| positions[*at] + 1 < choices[*at].len()) else { return Ok(()) };
+            positions[next] += 1;
+            positions[next + 1..].fill(0);
+        }
+    }
+
+    #[inline]
+    fn add_to(&mut self, key: &[&Scalar<'_>], age: Age, row: &[Cell<'_>]) -> Result<(), Error> {
+        let (grouping, seed, mut bytes) = (self.grouping, self.seed, 0);
+        for (reduction, state) in grouping.reductions.iter().zip(self.states(key, age)) {
+            let inputs = reduction.inputs.map(|column| column.and_then(|column| row[column].as_ref()).unwrap_or(NULL));
+            bytes += reduction.reducer.add(state, inputs, age, seed);
+        }
+        self.bytes += bytes;
+        check_memory(self.bytes)
+    }
+
+    /// Finds or adds a group.
+    #[inline]
+    fn states(&mut self, key: &[&Scalar<'_>], age: Age) -> &mut [State] {
+        let mut hasher = FixedState::with_seed(self.seed).build_hasher();
+        key.iter().for_each(|value| value.hash(&mut hasher));
+        let hash = hasher.finish();
+        let is_equal = |group: &Group| group.key.iter().zip(key).all(|(one, other)| one.total_order(other).is_eq());
+        let new_group = || {
+            let key: Box<[_]> = key.iter().map(|value| (*value).clone().into_owned()).collect();
+            let states: Box<[_]> = self.grouping.reductions.iter().map(|one| one.reducer.new_state()).collect();
+            let key_bytes = size_of_val(&*key) + key.iter().map(Scalar::heap_bytes).sum::<usize>();
+            self.bytes += 2 * size_of::<Group>() + key_bytes + size_of_val(&*states);
+            Group { hash, key, age, states }
+        };
+        let group = self.groups.entry(hash, is_equal, |group| group.hash).or_insert_with(new_group).into_mut();
+        group.age = group.age.min(age);
+        &mut group.states
+    }
+
+    /// Returns one row for each group, with the oldest first.
+    pub fn finish(self, width: usize) -> Result<Vec<Row>, Error> {
+        check_memory(self.groups.len().saturating_mul(width * size_of::<Cell<'_>>()))?;
+        let mut groups: Vec<Group> = self.groups.into_iter().collect();
+        groups.sort_unstable_by(|one, other| {
+            one.age.cmp(&other.age).then_with(|| Scalar::total_order_of_lists(&one.key, &other.key))
+        });
+        let to_row = |Group { key, states, .. }| {
+            let mut row: Row = vec![None; width].into();
+            self.grouping.keys.iter().zip(key).for_each(|([_, output], value)| row[*output] = Some(value));
+            for (reduction, state) in self.grouping.reductions.iter().zip(states) {
+                row[reduction.output] = Some(reduction.reducer.finish(state));
+            }
+            row
+        };
+        Ok(groups.into_iter().map(to_row).collect())
+    }
+
+    pub fn encode(self, encoder: &mut Encoder) {
+        encoder.list(self.groups, |encoder, group| {
+            encode_age(encoder, group.age);
+            group.key.iter().for_each(|value| encoder.cell(Some(value)));
+            group.states.iter().for_each(|state| state.encode(encoder));
+        });
+    }
+
+    /// Adds the groups of [`Groups::encode`]. Returns `None` if they are damaged.
+    pub fn merge(&mut self, decoder: &mut Decoder<'_>) -> Option<Result<(), Error>> {
+        decoder.list(|decoder| {
+            let (grouping, age, mut bytes) = (self.grouping, decode_age(decoder)?, 0);
+            let key: Vec<Scalar<'_>> = grouping.keys.iter().map(|_| decoder.cell()?).collect::<Option<_>>()?;
+            for (reduction, state) in grouping.reductions.iter().zip(self.states(&key.iter().collect::<Vec<_>>(), age))
+            {
+                bytes += reduction.reducer.merge(state, decoder)?;
+            }
+            self.bytes += bytes;
+            Some(check_memory(self.bytes))
+        })
+    }
+}

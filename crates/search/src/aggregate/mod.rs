@@ -1,0 +1,35 @@
+//! FT.AGGREGATE: turns the matches of a query into rows, and passes them through a *pipeline* of steps.
+//!
+//! ```text
+//! arguments --> Steps --> Pipeline --> Aggregation --> Table
+//!                                       ^       ^
+//!                matches of a snapshot -+       +- parts from other shards
+//! ```
+//! A pipeline consists of *stages*. A stage changes or drops single rows, and then collects them: in groups, or in an
+//! order. In a cluster, each shard runs the first stage, and sends what it has collected.
+
+mod arrange;
+mod group;
+mod pipeline;
+mod reducers;
+mod run;
+mod steps;
+
+pub use self::pipeline::{Pipeline, PipelineOptions, Source};
+pub use self::run::{Aggregation, Loader, Table};
+pub use self::steps::Step;
+use crate::error::AggregateError;
+use crate::expression::Scalar;
+
+/// The value of a column in a row. `None` if the row lacks it.
+pub type Cell<'a> = Option<Scalar<'a>>;
+
+/// Orders the rows that are otherwise equal. For a document, it has the id and the slot, so it is unique in a cluster.
+type Age = (u64, u16);
+
+/// Limit for the rows and groups that one stage collects.
+const BYTES_MAX: usize = 1 << 30;
+
+fn check_memory(bytes: usize) -> Result<(), AggregateError> {
+    if bytes > BYTES_MAX { Err(AggregateError::TooMany(BYTES_MAX, "bytes in its rows")) } else { Ok(()) }
+}

@@ -1,0 +1,105 @@
+//! All matches of a query, with access to the columns of their segments.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
+use super::{Hit, SortValue};
+use crate::error::QueryError;
+use crate::meter::Meter;
+use crate::segment::{Inverted, Segment};
+
+pub(super) struct SegmentMatches<'s> {
+    pub segment: &'s Segment,
+    pub inverted: &'s Inverted,
+    /// In ascending order.
+    pub documents: Vec<u32>,
+    /// Empty if the search has no scorer.
+    pub scores: Vec<f64>,
+}
+
+pub struct Matches<'s>(pub(super) Vec<SegmentMatches<'s>>);
+
+#[derive(Clone, Copy)]
+pub struct Match<'s> {
+    segment: &'s Segment,
+    inverted: &'s Inverted,
+    document: u32,
+    pub score: f64,
+}
+
+impl<'s> SegmentMatches<'s> {
+    #[inline]
+    fn get(&self, index: usize) -> Option<Match<'s>> {
+        let (document, score) = (*self.documents.get(index)?, self.scores.get(index).copied().unwrap_or(0.0));
+        Some(Match { segment: self.segment, inverted: self.inverted, document, score })
+    }
+}
+
+impl<'s> Matches<'s> {
+    pub fn count(&self) -> usize {
+        self.0.iter().map(|part| part.documents.len()).sum()
+    }
+
+    /// Iterates in any order.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = Match<'s>> {
+        self.0.iter().flat_map(|part| (0..).map_while(|index| part.get(index)))
+    }
+
+    /// Iterates with the oldest first.
+    pub(crate) fn by_age(&self) -> impl Iterator<Item = Match<'s>> {
+        let head = |part: usize, index| Some(Reverse((self.0[part].get(index)?.age(), part, index)));
+        let mut heads: BinaryHeap<_> = (0..self.0.len()).filter_map(|part| head(part, 0)).collect();
+        std::iter::from_fn(move || {
+            let Reverse((_, part, index)) = heads.pop()?;
+            heads.extend(head(part, index + 1));
+            self.0[part].get(index)
+        })
+    }
+
+    /// Returns the different tags that the matches have in a field.
+    pub fn tags(&self, field: usize, must_stop: &dyn Fn() -> bool) -> Result<BTreeSet<&'s [u8]>, QueryError> {
+        let (meter, mut found) = (Meter::new(must_stop), BTreeSet::new());
+        for SegmentMatches { inverted, documents, .. } in &self.0 {
+            let tags = &inverted.fields[field].tags;
+            for index in 0..tags.len() {
+                let (postings, mut is_used) = (tags.postings(index), false);
+                meter.spend(64 + postings.len())?;
+                postings.for_each(|posting| is_used = is_used || documents.binary_search(&posting.document()).is_ok());
+                found.extend(is_used.then(|| tags.term(index)));
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl<'s> Match<'s> {
+    pub fn key(self) -> &'s [u8] {
+        self.segment.key(self.document)
+    }
+
+    pub(crate) fn hit(self) -> Hit<'s> {
+        let (id, slot) = self.age();
+        Hit { slot, key: self.key(), id, score: self.score, sort_value: SortValue::Missing }
+    }
+
+    /// Returns the id and the slot.
+    #[inline]
+    pub(crate) fn age(self) -> (u64, u16) {
+        (self.segment.id(self.document), self.segment.slot(self.document))
+    }
+
+    /// Returns the first value of a numeric field.
+    #[inline]
+    pub(crate) fn number(self, field: usize) -> Option<f64> {
+        let numbers = &self.inverted.fields[field].numbers;
+        numbers.value(numbers.rank(self.document))
+    }
+
+    /// Returns the first value of a sortable field of text or tags.
+    #[inline]
+    pub(crate) fn text(self, field: usize) -> Option<&'s [u8]> {
+        let texts = &self.inverted.fields[field].texts;
+        texts.value(texts.rank(self.document))
+    }
+}

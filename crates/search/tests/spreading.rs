@@ -1,0 +1,112 @@
+//! Simulates how definitions spread among primaries, while changes overlap, messages get lost and replicas take over.
+
+use std::sync::Arc;
+
+use cairn_search::{Definition, Definitions, NamedDefinition};
+use support::{Random, arguments};
+
+#[allow(dead_code)]
+mod support;
+
+const NODE_COUNT: usize = 5;
+const NAME_COUNT: usize = 3;
+
+/// A command that changes one name. It reads a majority, and then writes to the nodes that it has read.
+struct Command {
+    name: Vec<u8>,
+    nodes: Vec<usize>,
+    step: usize,
+    known: Definitions,
+    /// The commands for this name that were acknowledged before this one began.
+    earlier: Vec<usize>,
+}
+
+/// The result of the command with this number. Each third one removes the index.
+fn result_of(number: usize, name: &[u8]) -> Option<NamedDefinition> {
+    let definition = Arc::new(Definition::parse(arguments(&format!("SCHEMA f{number} TAG"))).unwrap());
+    (!number.is_multiple_of(3)).then(|| NamedDefinition { name: name.to_vec(), aliases: [].into(), definition })
+}
+
+fn send(from: &Definitions, to: &mut Definitions) {
+    to.merge(&Definitions::decode(&from.newer_than(to).encode()).unwrap());
+}
+
+/// With skewed clocks, the majorities order the changes. With replicas that lack changes, the clocks do.
+fn simulate(random: &mut Random, has_skew: bool) {
+    let (mut nodes, mut replicas) =
+        (vec![Definitions::default(); NODE_COUNT], vec![Definitions::default(); NODE_COUNT]);
+    let (mut commands, mut acknowledged, mut versions) = (Vec::<Command>::new(), Vec::<usize>::new(), Vec::new());
+    let mut last_failover_ms = 0;
+    for now_ms in (1000..).step_by(100).take(300) {
+        let (one, other) = (random.below(NODE_COUNT), random.below(NODE_COUNT));
+        match random.below(12) {
+            0 => {
+                let name = vec![random.below(NAME_COUNT) as u8];
+                let earlier = acknowledged.iter().copied().filter(|number| commands[*number].name == name).collect();
+                let nodes = (one..).take(3 + random.below(3)).map(|node| node % NODE_COUNT).collect();
+                commands.push(Command { name, nodes, step: 0, known: Definitions::default(), earlier });
+            }
+            1 => send(&nodes[one].clone(), &mut nodes[other]),
+            2 => replicas[one] = Definitions::decode(&nodes[one].encode()).unwrap(),
+            // One replica at a time takes over, and the others can tell it what it lacks.
+            3 if !has_skew && now_ms > last_failover_ms + 3000 => {
+                (0..NODE_COUNT * NODE_COUNT)
+                    .for_each(|at| send(&nodes[at / NODE_COUNT].clone(), &mut nodes[at % NODE_COUNT]));
+                (nodes[one], last_failover_ms) = (replicas[one].clone(), now_ms);
+            }
+            // Only the newest commands go on. So older ones end at any step.
+            _ => {
+                let Some(number) = commands.len().checked_sub(1 + random.below(2)) else { continue };
+                let Command { name, nodes: reached, step, known, .. } = &mut commands[number];
+                if let Some(node) = reached.get(*step) {
+                    known.merge(&nodes[*node]);
+                } else if *step == reached.len() {
+                    let clock_ms = if has_skew { random.below(100_000) as u64 } else { now_ms };
+                    let change = vec![(name.clone(), result_of(number, name))];
+                    known.merge(&known.with_new_versions(change, clock_ms, random.below(1 << 60) as u64));
+                    versions.push((number, known.version(name)));
+                } else if let Some(node) = reached.get(*step - reached.len() - 1) {
+                    send(known, &mut nodes[*node]);
+                    acknowledged.extend((*step == reached.len() + 3).then_some(number));
+                }
+                *step += 1;
+            }
+        }
+    }
+    (0..2 * NODE_COUNT).for_each(|at| send(&nodes[at % NODE_COUNT].clone(), &mut nodes[(at + 1) % NODE_COUNT]));
+    assert!(nodes.iter().all(|node| node.digest() == nodes[0].digest() && node.iter().eq(nodes[0].iter())));
+    assert!(!acknowledged.is_empty());
+    let version_of = |number: usize| versions.iter().find(|(known, _)| *known == number).unwrap().1;
+    for number in acknowledged {
+        let Command { name, earlier, .. } = &commands[number];
+        assert!(earlier.iter().all(|earlier| version_of(*earlier) < version_of(number)));
+        assert!(nodes[0].version(name) >= version_of(number));
+        if nodes[0].version(name) == version_of(number) {
+            assert_eq!(nodes[0].get(name), result_of(number, name).as_ref());
+        }
+    }
+}
+
+#[test]
+fn all_nodes_agree_and_a_later_change_wins() {
+    Random::all(40).enumerate().for_each(|(number, mut random)| simulate(&mut random, number % 2 == 0));
+}
+
+#[test]
+fn a_definition_without_a_version_loses_against_a_removal() {
+    let (mut old, mut removed) = (Definitions::default(), Definitions::default());
+    old.apply([(b"i".to_vec(), result_of(1, b"i"))]);
+    send(&old, &mut removed);
+    removed.merge(&removed.with_new_versions(removed.removals(), 0, 0));
+    send(&old, &mut removed);
+    send(&removed, &mut old);
+    assert_eq!([old.iter().count(), removed.iter().count()], [0, 0]);
+}
+
+#[test]
+fn only_the_newest_removed_names_are_kept() {
+    let (mut all, names) = (Definitions::default(), (0..10_000_u32).map(|name| (name.to_le_bytes().to_vec(), None)));
+    all.merge(&all.with_new_versions(vec![(b"old".to_vec(), None)], 1, 1));
+    all.merge(&all.with_new_versions(names.collect(), 2, 1));
+    assert_eq!((all.version(b"old"), all.changes().count()), (None, 10_000));
+}

@@ -1,0 +1,189 @@
+//! Divides a query among the shards, so that each key counts exactly once, also while slots move.
+//!
+//! The node that coordinates the query gives each shard an [`Assignment`]. The shard answers from one snapshot, for the
+//! slots that it served at this moment. It returns the other slots as a [`Remainder`], and the coordinator asks again.
+//!
+//! A slot is *split* if some of its keys may have left the shard: during a move key by key, or because it moved after the
+//! snapshot. Then the remainder also lists the keys that have counted, and the next shard leaves them out.
+//!
+//! This assumes that no node imports the same slot twice during one query.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_search::{Decoder, Encoder};
+
+use super::NodeId;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+
+/// The parts of a topology that queries need.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// The primaries that own slots.
+    pub shards: BTreeMap<NodeId, SlotSet>,
+    pub myself: NodeId,
+    /// This node, or its primary.
+    pub primary: NodeId,
+    /// The slots of this shard, without those that are held for a handover.
+    pub(super) served: SlotSet,
+    /// The slots that leave this shard key by key, each with its target.
+    pub(super) migrating: BTreeMap<SlotId, NodeId>,
+    pub(super) importing: SlotSet,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Assignment {
+    pub slots: SlotSet,
+    /// Those of the slots whose source has already answered. For these, a node that is importing them may answer.
+    pub imported: SlotSet,
+    /// The keys that other answers have counted.
+    pub counted_keys: BTreeSet<Vec<u8>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Remainder {
+    /// The slots that need another answer.
+    slots: SlotSet,
+    /// For the split slots that move key by key, the node to ask next.
+    targets: BTreeMap<SlotId, NodeId>,
+    /// The keys in split slots that this answer has counted.
+    pub counted_keys: BTreeSet<Vec<u8>>,
+}
+
+impl Layout {
+    /// Returns true if this shard owns slots, and no other one does.
+    pub fn is_alone(&self) -> bool {
+        self.shards.keys().eq([&self.primary])
+    }
+
+    /// Returns the slots for which this node can answer.
+    pub fn answerable(&self, asked: &Assignment) -> SlotSet {
+        let mut slots = asked.slots.common(&self.served);
+        slots.extend(asked.imported.common(&self.importing).iter());
+        slots
+    }
+
+    /// Returns true if a key of this slot cannot be missing because of a move.
+    pub fn keeps_keys_of(&self, slot: SlotId) -> bool {
+        if self.served.contains(slot) { !self.migrating.contains_key(&slot) } else { self.importing.contains(slot) }
+    }
+
+    /// Returns the remainder without its keys, and the split slots. `self` is the layout at the time of the snapshot.
+    /// `missing` has the slots of the keys that were in the snapshot, but were gone when the query read them.
+    pub fn remainder(&self, now: &Layout, asked: &Assignment, missing: &SlotSet) -> (Remainder, SlotSet) {
+        let answered = self.answerable(asked);
+        let mut split: SlotSet = missing.iter().filter(|slot| !now.keeps_keys_of(*slot)).collect();
+        split.extend(self.migrating.keys().copied().filter(|slot| answered.contains(*slot)));
+        let target = |slot| Some((slot, *now.migrating.get(&slot)?));
+        let slots = asked.slots.without(&answered.without(&split));
+        (Remainder { slots, targets: split.iter().filter_map(target).collect(), counted_keys: BTreeSet::new() }, split)
+    }
+}
+
+/// The state of the coordinator: what is left of a query.
+pub struct Coverage(Remainder);
+
+impl Coverage {
+    pub fn new(slots: SlotSet) -> Coverage {
+        Coverage(Remainder { slots, ..Remainder::default() })
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.0.slots.is_empty()
+    }
+
+    /// Returns what to ask each node next, or `None` if a slot has no owner. No slot is in two assignments.
+    pub fn assignments(&self, layout: &Layout) -> Option<BTreeMap<NodeId, Assignment>> {
+        let Remainder { slots, targets, counted_keys } = &self.0;
+        let (mut all, mut left) = (BTreeMap::<NodeId, Assignment>::new(), slots.clone());
+        for (slot, target) in targets {
+            let assignment = all.entry(*target).or_default();
+            assignment.slots.insert(*slot);
+            assignment.imported.insert(*slot);
+            left.remove(*slot);
+        }
+        for (owner, owned) in &layout.shards {
+            if owned.intersects(&left) {
+                let assignment = all.entry(*owner).or_default();
+                assignment.slots = assignment.slots.union(&owned.common(&left));
+                left = left.without(owned);
+            }
+        }
+        for key in counted_keys {
+            let slot = SlotId::of_key(key);
+            if let Some(assignment) = all.values_mut().find(|assignment| assignment.slots.contains(slot)) {
+                assignment.counted_keys.insert(key.clone());
+            }
+        }
+        left.is_empty().then_some(all)
+    }
+
+    pub fn on_answer(&mut self, asked: &Assignment, remainder: Remainder) {
+        self.on_failure(asked);
+        let left = &mut self.0;
+        left.slots = left.slots.without(&asked.slots.without(&remainder.slots));
+        left.targets.extend(remainder.targets.into_iter().filter(|(slot, _)| left.slots.contains(*slot)));
+        left.counted_keys.extend(remainder.counted_keys);
+    }
+
+    /// The owners of these slots get the next question.
+    pub fn on_failure(&mut self, asked: &Assignment) {
+        self.0.targets.retain(|slot, _| !asked.slots.contains(*slot));
+    }
+}
+
+// ---- messages -----------------------------------------------------------------------------------------------------
+
+fn encode_slots(encoder: &mut Encoder, slots: &SlotSet) {
+    let mut bitmap = Vec::new();
+    if !slots.is_empty() {
+        slots.write_to(&mut bitmap);
+    }
+    encoder.bytes(&bitmap);
+}
+
+fn decode_slots(decoder: &mut Decoder<'_>) -> Option<SlotSet> {
+    match decoder.bytes()? {
+        [] => Some(SlotSet::default()),
+        bitmap => Some(SlotSet::from_bytes(bitmap.try_into().ok()?)),
+    }
+}
+
+fn decode_keys(decoder: &mut Decoder<'_>) -> Option<BTreeSet<Vec<u8>>> {
+    decoder.list(|decoder| decoder.bytes().map(<[u8]>::to_vec))
+}
+
+impl Assignment {
+    pub fn encode(&self, encoder: &mut Encoder) {
+        encode_slots(encoder, &self.slots);
+        encode_slots(encoder, &self.imported);
+        encoder.list(&self.counted_keys, |encoder, key| encoder.bytes(key));
+    }
+
+    pub fn decode(decoder: &mut Decoder<'_>) -> Option<Assignment> {
+        let (slots, imported) = (decode_slots(decoder)?, decode_slots(decoder)?);
+        Some(Assignment { imported: imported.common(&slots), slots, counted_keys: decode_keys(decoder)? })
+    }
+}
+
+impl Remainder {
+    pub fn encode(&self, encoder: &mut Encoder) {
+        encode_slots(encoder, &self.slots);
+        encoder.list(&self.targets, |encoder, (slot, target)| {
+            encoder.number(slot.number().into());
+            encoder.bytes(target.as_bytes());
+        });
+        encoder.list(&self.counted_keys, |encoder, key| encoder.bytes(key));
+    }
+
+    pub fn decode(decoder: &mut Decoder<'_>) -> Option<Remainder> {
+        let target = |decoder: &mut Decoder<'_>| {
+            Some((SlotId::new(decoder.number()?.try_into().ok()?)?, NodeId::parse(decoder.bytes()?)?))
+        };
+        let (slots, targets) = (decode_slots(decoder)?, decoder.list(target)?);
+        Some(Remainder { slots, targets, counted_keys: decode_keys(decoder)? })
+    }
+}

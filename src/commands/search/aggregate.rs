@@ -1,0 +1,200 @@
+//! The options and the reply of FT.AGGREGATE, and the handlers of FT.CURSOR.
+
+use cairn_search::{Aggregation, Definition, Hit, Pipeline, PipelineOptions, Scalar, Step, Table};
+
+use super::call::{Call, user_name};
+use super::content::Document;
+use super::hits::{REPLY_TOO_LARGE, write_head, write_tail};
+use super::matches::Stop;
+use super::scan::Scan;
+use super::selection::{Arguments, Selection, Settings, error};
+use crate::base::number::parse_u64;
+use crate::base::random;
+use crate::engine::Engine;
+use crate::engine::search::SlotAccess;
+use crate::engine::search::cursors::{CURSORS_PER_INDEX_MAX, Cursor};
+use crate::execution::{CommandResult, Cx};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
+
+const ROWS_PER_READ: usize = 1000;
+const CURSOR_IDLE_MS_MAX: u64 = 300_000;
+
+pub(super) struct AggregateRequest<'a> {
+    pub selection: Selection<'a>,
+    pipeline: Pipeline,
+    adds_scores: bool,
+    cursor: Option<CursorOptions>,
+}
+
+#[derive(Clone, Copy)]
+struct CursorOptions {
+    count: usize,
+    idle_ms_max: u64,
+}
+
+impl CursorOptions {
+    /// As in Redis, 0 means the default.
+    fn parse(arguments: &mut Arguments<'_>) -> Result<CursorOptions, ReplyError> {
+        let mut options = CursorOptions { count: ROWS_PER_READ, idle_ms_max: CURSOR_IDLE_MS_MAX };
+        loop {
+            if arguments.skip("COUNT") {
+                options.count = Some(arguments.count()?).filter(|count| *count > 0).unwrap_or(ROWS_PER_READ);
+            } else if arguments.skip("MAXIDLE") {
+                let idle_ms = Some(arguments.count()? as u64).filter(|ms| (1..CURSOR_IDLE_MS_MAX).contains(ms));
+                options.idle_ms_max = idle_ms.unwrap_or(CURSOR_IDLE_MS_MAX);
+            } else {
+                return Ok(options);
+            }
+        }
+    }
+}
+
+impl<'a> AggregateRequest<'a> {
+    /// `args` is the whole command.
+    pub fn parse(args: &'a [&'a [u8]], settings: Settings, definition: &Definition) -> Result<Self, ReplyError> {
+        let (mut selection, mut steps) = (Selection::new(args[2], settings), Vec::new());
+        let (mut arguments, mut adds_scores, mut cursor) =
+            (Arguments { rest: &args[3..], option: String::new() }, false, None);
+        loop {
+            if let Some(step) = Step::parse(&mut arguments.rest)? {
+                steps.push(step);
+                continue;
+            } else if !arguments.next_option() {
+                break;
+            }
+            match arguments.option.as_str() {
+                "ADDSCORES" => adds_scores = true,
+                "WITHCURSOR" => cursor = Some(CursorOptions::parse(&mut arguments)?),
+                _ => selection.parse_option(&mut arguments)?,
+            }
+        }
+        let options = PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays() };
+        Ok(AggregateRequest { selection, pipeline: Pipeline::new(steps, definition, options)?, adds_scores, cursor })
+    }
+
+    /// Runs the first stage on the matches of a scan.
+    pub fn collect(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Aggregation<'_>, Stop> {
+        let mut aggregation = Aggregation::new(&self.pipeline, random::below(u64::MAX));
+        let matches = scan.matches(self.adds_scores.then(|| self.selection.scorer()))?;
+        let cells = |document: Document<'_>| {
+            let load = |source| document.load(source, scan.definition(), self.selection.returns_arrays());
+            self.pipeline.sources().iter().map(load).collect()
+        };
+        aggregation.add_matches(
+            &matches,
+            &mut |hit: &Hit<'_>| scan.read_document(hit, access, cells),
+            scan.must_stop,
+        )?;
+        Ok(aggregation)
+    }
+
+    /// Returns the first stage with the parts of all shards.
+    pub fn join(&self, parts: &[Vec<u8>]) -> Result<Aggregation<'_>, Stop> {
+        let mut aggregation = Aggregation::new(&self.pipeline, random::below(u64::MAX));
+        parts.iter().try_for_each(|part| aggregation.add_part(part))?;
+        Ok(aggregation)
+    }
+
+    pub fn write(
+        &self,
+        mut table: Table,
+        call: &Call,
+        (engine, index): (&Engine, &[u8]),
+        reply: &mut ReplyWriter<'_>,
+    ) -> CommandResult {
+        let Some(CursorOptions { count, idle_ms_max }) = self.cursor else {
+            return write_rows(&mut table, usize::MAX, call, reply);
+        };
+        let cursor = Cursor { id: 0, index: index.to_vec(), user: call.user.clone(), table, count, idle_ms_max };
+        write_and_keep(engine, cursor, call, reply)
+    }
+}
+
+fn write_value(reply: &mut ReplyWriter<'_>, value: &Scalar<'_>) {
+    match value {
+        Scalar::Null => reply.null(),
+        Scalar::Number(_) | Scalar::Text(_) => reply.bulk(&value.to_text()),
+        Scalar::List(items) => {
+            reply.array(items.len());
+            items.iter().for_each(|item| write_value(reply, item));
+        }
+    }
+}
+
+/// Removes up to `count` rows from the table, and writes them.
+fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWriter<'_>) -> CommandResult {
+    let (count, reply_start) = (count.min(table.row_count()), reply.len());
+    write_head(reply, table.total, count, 1);
+    for _ in 0..count {
+        if reply.protocol == Protocol::Resp3 {
+            reply.map(2);
+            reply.simple("extra_attributes");
+        }
+        let (start, mut field_count) = (reply.len(), 0);
+        table.take_row(|name, value| {
+            reply.bulk(name);
+            write_value(reply, value);
+            field_count += 1;
+        });
+        reply.wrap_in_map(start, field_count);
+        if reply.protocol == Protocol::Resp3 {
+            reply.simple("values");
+            reply.array(0);
+        }
+        if reply.len() - reply_start > call.reply_bytes_max {
+            return Err(REPLY_TOO_LARGE);
+        }
+    }
+    write_tail(reply, table.total);
+    Ok(())
+}
+
+/// Writes the next rows and the id of the cursor, or 0 after the last row. An error ends the cursor.
+fn write_and_keep(engine: &Engine, mut cursor: Cursor, call: &Call, reply: &mut ReplyWriter<'_>) -> CommandResult {
+    reply.array(2);
+    write_rows(&mut cursor.table, cursor.count, call, reply)?;
+    let id = if cursor.table.row_count() == 0 { Some(0) } else { engine.indexes.cursors.put(cursor) };
+    let too_many = || error(format!("ERR an index can have at most {CURSORS_PER_INDEX_MAX} cursors on one node"));
+    reply.unsigned(id.ok_or_else(too_many)?);
+    Ok(())
+}
+
+fn take_cursor(cx: &Cx<'_>, id: &[u8]) -> Result<Option<Cursor>, ReplyError> {
+    Ok(cx.engine().indexes.cursors.take(parse_u64(id).ok_or(ReplyError::new("Bad cursor ID"))?, &user_name(cx)))
+}
+
+/// FT.CURSOR READ index id [COUNT count]
+pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let count = match &args[4..] {
+        [] => 0,
+        [option, count] if option.eq_ignore_ascii_case(b"COUNT") => {
+            parse_u64(count).ok_or(ReplyError::new("Bad value for COUNT"))? as usize
+        }
+        _ => return Err(ReplyError::Syntax),
+    };
+    let not_found = || ReplyError::with_quoted_bytes("Cursor not found, id: ", args[3], "");
+    let (mut cursor, call) = (take_cursor(cx, args[3])?.ok_or_else(not_found)?, Call::new(cx, args));
+    // As in Redis, the count also applies to later reads.
+    cursor.count = if count > 0 { count } else { cursor.count };
+    if !cx.can_use_pool() {
+        return write_and_keep(cx.engine(), cursor, &call, &mut cx.reply);
+    }
+    let engine = cx.worker.engine.clone();
+    cx.reply_from_pool(args, move |reply, _| write_and_keep(&engine, cursor, &call, reply));
+    Ok(())
+}
+
+/// FT.CURSOR DEL index id
+pub fn cursor_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let cursor = take_cursor(cx, args[3])?.ok_or(ReplyError::new("Cursor does not exist"))?;
+    cx.engine().pool.run(move || drop(cursor));
+    cx.reply.ok();
+    Ok(())
+}
+
+/// FT.CURSOR GC index ignored
+pub fn cursor_gc(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
+    let count = cx.engine().indexes.cursors.remove_idle();
+    cx.reply.unsigned(count as u64);
+    Ok(())
+}

@@ -1,0 +1,175 @@
+//! The handlers of queries. A query begins on the worker. If it is not done soon, it begins again in a pool.
+
+use std::cell::Cell;
+
+use super::cluster::coordinate;
+use super::content::REPLY_BYTES_MAX;
+use super::matches::{self, Stop};
+use super::scan::{Scan, WORKER_BYTES_MAX};
+use super::selection::Settings;
+use super::task::{Kind, Task};
+use super::{find_live, require_indexed_keys};
+use crate::acl::selector::READ;
+use crate::base::{clock, glob};
+use crate::engine::Engine;
+use crate::engine::pool::Pool;
+use crate::engine::search::SlotAccess;
+use crate::execution::acl_check::AllowedKeys;
+use crate::execution::{CommandResult, Cx};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
+
+/// Limit for the time of a query on its worker.
+const WORKER_NANOS_MAX: u64 = 500_000;
+
+/// FT.SEARCH index query [option ...]
+pub fn search(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    query(cx, args, Kind::Search)
+}
+
+/// FT.AGGREGATE index query [option | step ...]
+pub fn aggregate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    query(cx, args, Kind::Aggregate)
+}
+
+/// FT.TAGVALS index field
+pub fn tag_values(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    query(cx, args, Kind::TagValues)
+}
+
+fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
+    require_indexed_keys(cx)?;
+    let (call, engine) = (Call::new(cx, args), cx.engine());
+    if engine.cluster.is_enabled() {
+        let pool = &engine.indexes.shards.coordinators;
+        run_soon(cx, pool, args, move |runner, args, reply| coordinate(&call, kind, runner, args, reply))
+    } else {
+        run_soon(cx, &engine.pool, args, move |runner, args, reply| answer_alone(&call, kind, runner, args, reply))
+    }
+}
+
+fn answer_alone(
+    call: &Call,
+    kind: Kind,
+    runner: &mut Runner<'_, '_>,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Stop> {
+    let deadline = Deadline::default();
+    loop {
+        let live = find_live(runner.engine, args[1])?;
+        let task = Task::parse(kind, args, call.settings, live.definition())?;
+        match Scan::run(call, runner, &live, task.selection(), &deadline, None, |scan, access| {
+            task.answer(scan, access)
+        }) {
+            Err(Stop::Outdated) => {}
+            outcome => return Ok(task.write(outcome?.0, call, (runner.engine, &live.name), reply)?),
+        }
+    }
+}
+
+/// The settings and permissions that a query gets from its client.
+pub(super) struct Call {
+    pub settings: Settings,
+    pub user: Vec<u8>,
+    /// The patterns of the keys that the user may read. `None` allows all keys.
+    pub key_patterns: Option<Vec<Vec<u8>>>,
+    pub protocol: Protocol,
+    /// True after READONLY.
+    pub reads_replicas: bool,
+    pub reply_bytes_max: usize,
+}
+
+impl Call {
+    pub fn new(cx: &Cx<'_>, args: &[&[u8]]) -> Call {
+        Call {
+            settings: Settings::of(cx.config()),
+            user: user_name(cx),
+            key_patterns: AllowedKeys::of_call(cx.session, cx.command, args, READ).map(|keys| keys.patterns(READ)),
+            protocol: cx.reply.protocol,
+            reads_replicas: cx.session.reads_replicas,
+            reply_bytes_max: cx.reply_bytes_max().min(REPLY_BYTES_MAX),
+        }
+    }
+
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.key_patterns.as_ref().is_none_or(|all| all.iter().any(|pattern| glob::matches(pattern, key, false)))
+    }
+}
+
+pub(super) fn user_name(cx: &Cx<'_>) -> Vec<u8> {
+    cx.session.user().map(|user| user.name.to_vec()).unwrap_or_default()
+}
+
+/// The thread on which a query runs.
+pub(super) struct Runner<'a, 'k> {
+    pub engine: &'a Engine,
+    pub access: SlotAccess<'a, 'k>,
+    /// Returns true if the query must leave this thread.
+    pub is_cancelled: &'a dyn Fn() -> bool,
+}
+
+impl Runner<'_, '_> {
+    /// Fails unless this thread may wait for other nodes.
+    pub fn require_pool(&self) -> Result<(), Stop> {
+        match self.access {
+            SlotAccess::Waiting(_) => Ok(()),
+            SlotAccess::Until(..) => Err(Stop::Interrupted),
+            SlotAccess::Command(_) => Err(NEEDS_OTHER_SHARDS.into()),
+        }
+    }
+}
+
+pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
+    ReplyError::new("ERR this command needs other shards, so it cannot run in a transaction or a script");
+
+/// The end of the timeout. The time for which a query waits for a new index does not count.
+#[derive(Default)]
+pub(super) struct Deadline(Cell<Option<u64>>);
+
+impl Deadline {
+    /// Does nothing if the time already runs.
+    pub fn start(&self, timeout_ms: Option<u64>) {
+        self.0.set(self.0.get().or(timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms))));
+    }
+
+    pub fn reset(&self) {
+        self.0.set(None);
+    }
+
+    pub fn is_over(&self) -> bool {
+        self.0.get().is_some_and(|end_ms| clock::steady_ms() > end_ms)
+    }
+}
+
+/// Runs `work` on the worker. If it is interrupted there, runs it again in `pool`.
+pub(super) fn run_soon(
+    cx: &mut Cx<'_>,
+    pool: &Pool,
+    args: &[&[u8]],
+    work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
+) -> CommandResult {
+    let (engine, start) = (cx.engine(), cx.reply.len());
+    if !cx.can_use_pool() || cx.keyspace.slots.has_any_locked() {
+        matches::index_own_writes(cx);
+        let access = SlotAccess::Command(&mut cx.keyspace.slots);
+        let outcome = work(&mut Runner { engine, access, is_cancelled: &|| false }, args, &mut cx.reply);
+        // After a busy slot, the command runs again with all slots.
+        return if cx.keyspace.slots.skipped_busy_slot { Ok(()) } else { outcome.map_err(Stop::into_error) };
+    }
+    // Parsing cannot stop in the middle.
+    if args.iter().map(|argument| argument.len()).sum::<usize>() <= WORKER_BYTES_MAX {
+        let started = clock::raw_ticks();
+        let is_late = &|| clock::raw_ticks().nanos_since(started) > WORKER_NANOS_MAX;
+        let access = SlotAccess::Until(&engine.keyspace, is_late);
+        match work(&mut Runner { engine, access, is_cancelled: is_late }, args, &mut cx.reply) {
+            Err(Stop::Interrupted) => cx.reply.truncate(start),
+            outcome => return outcome.map_err(Stop::into_error),
+        }
+    }
+    let (engine, client) = (cx.worker.engine.clone(), cx.session.handle.clone());
+    cx.reply_from(pool, args, move |reply, args| {
+        let (access, is_cancelled) = (SlotAccess::Waiting(&engine.keyspace), &|| client.is_killed());
+        work(&mut Runner { engine: &engine, access, is_cancelled }, args, reply).map_err(Stop::into_error)
+    });
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! Changes the definitions on all shards. `engine/search/exchange.rs` describes how they spread.
+
+use cairn_search::Definitions;
+
+use crate::base::{clock, random};
+use crate::commands::search::define::Plan;
+use crate::engine::Engine;
+use crate::engine::search::exchange::{self, Outcomes};
+use crate::engine::search::shards::ShardError;
+use crate::execution::{CommandResult, redirect};
+use crate::resp::ReplyError;
+
+/// `make_plan` gets the newest definitions, and returns `None` if there is nothing to change.
+pub(in crate::commands::search) fn change_on_all_shards(
+    engine: &Engine,
+    make_plan: impl FnOnce(&Definitions) -> Result<Option<Plan>, ReplyError>,
+) -> CommandResult {
+    let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
+    let reports = exchange::fetch(engine, layout.shards.keys().copied(), &catalog.indexes);
+    require_majority(&reports)?;
+    let mut newest = exchange::newest(&catalog.indexes, &reports);
+    let Some(plan) = make_plan(&newest)? else { return Ok(()) };
+    let mut refusals = reports.values().flatten().filter_map(|report| report.refusal.clone());
+    if let Some(refusal) = refusals.next().filter(|_| plan.adds_definition()) {
+        return Err(refusal);
+    }
+    if let Some(name) = &plan.purged {
+        // The index stays until all its keys are gone. So after an error, the user can repeat the command.
+        exchange::update(engine, &reports, &newest).into_values().collect::<Result<(), _>>()?;
+        let pending: Vec<_> = layout.shards.keys().map(|node| engine.ask_shard(*node, &[b"PURGE", name])).collect();
+        let has_changed = || engine.layout().is_some_and(|now| !now.shards.keys().eq(layout.shards.keys()));
+        for wait in pending {
+            wait(&|| has_changed() || redirect::check_readable(engine).is_err())?;
+        }
+    }
+    newest.merge(&newest.with_new_versions(plan.changes, clock::unix_ms(), random::below(u64::MAX)));
+    require_majority(&exchange::update(engine, &reports, &newest))
+        .map_err(|error| ReplyError::Bytes([error.bytes(), b". The change may still reach all shards"].concat()))
+}
+
+/// Fails unless most primaries have succeeded, and none has replied with an error.
+fn require_majority<T>(outcomes: &Outcomes<T>) -> CommandResult {
+    let errors = || outcomes.values().filter_map(|outcome| outcome.as_ref().err());
+    match errors().find(|error| matches!(error, ShardError::Failed(_))) {
+        None if 2 * errors().count() < outcomes.len() => Ok(()),
+        refusal => Err(refusal.or(errors().next()).map_or(redirect::NOT_SERVED, |error| error.clone().into())),
+    }
+}

@@ -1,0 +1,189 @@
+//! Runs a query on all shards, and joins their parts. `cluster/coverage.rs` decides whom to ask for which slots.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use cairn_search::{Definition, Definitions, NamedDefinition};
+
+use super::messages::{Question, ShardAnswer};
+use super::shard;
+use crate::base::clock;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::cluster::NodeId;
+use crate::cluster::coverage::{Coverage, Layout};
+use crate::commands::search::NO_INDEX;
+use crate::commands::search::call::{Call, Deadline, Runner};
+use crate::commands::search::matches::Stop;
+use crate::commands::search::task::{Kind, Task};
+use crate::engine::search::shards::{DAMAGED_MESSAGE, ShardError};
+use crate::engine::search::{SlotAccess, exchange};
+use crate::execution::redirect;
+use crate::resp::{ReplyError, ReplyWriter};
+
+/// The pause after a round with a failure doubles, from the first to the last of these.
+const PAUSE_MS: [u64; 2] = [2, 100];
+/// Even without a timeout, a query fails if a shard is unavailable for this time.
+const UNAVAILABLE_MS_MAX: u64 = 30_000;
+
+/// Returns `own`. If these may be old, or if they lack the name, also asks the other shards.
+pub(in crate::commands::search) fn known_definitions<'d>(
+    runner: &Runner<'_, '_>,
+    own: &'d Definitions,
+    name: Option<&[u8]>,
+) -> Result<Cow<'d, Definitions>, Stop> {
+    let Some(layout) = runner.engine.layout() else { return Ok(Cow::Borrowed(own)) };
+    let is_enough = layout.shards.contains_key(&layout.primary) && name.is_none_or(|name| own.find(name).is_some());
+    if is_enough || layout.is_alone() || matches!(runner.access, SlotAccess::Command(_)) {
+        return Ok(Cow::Borrowed(own));
+    }
+    runner.require_pool()?;
+    let others = layout.shards.keys().copied().filter(|node| *node != layout.myself);
+    Ok(Cow::Owned(exchange::newest(own, &exchange::fetch(runner.engine, others, own))))
+}
+
+pub(in crate::commands::search) fn coordinate(
+    call: &Call,
+    kind: Kind,
+    runner: &mut Runner<'_, '_>,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Stop> {
+    let (engine, catalog, deadline) = (runner.engine, runner.engine.catalog.current(), Deadline::default());
+    let mut known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
+    loop {
+        let index = known.find(args[1]).ok_or(NO_INDEX)?.clone();
+        let task = Task::parse(kind, args, call.settings, &index.definition)?;
+        let mut rounds = Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline };
+        match rounds.collect_parts(runner, task.selection().timeout_ms) {
+            Err(Stop::Outdated) => {}
+            parts => {
+                let answer = task.join(&parts?, &|| (runner.is_cancelled)() || deadline.is_over())?;
+                return Ok(task.write(answer, call, (engine, &index.name), reply)?);
+            }
+        }
+    }
+}
+
+/// Returns the slots that can have keys of an index. A prefix with a whole hash tag has only one.
+fn slots_of(definition: &Definition) -> SlotSet {
+    let slot_of = |prefix: &Vec<u8>| {
+        let after_brace = &prefix[prefix.iter().position(|byte| *byte == b'{')? + 1..];
+        after_brace.iter().position(|byte| *byte == b'}').filter(|length| *length > 0).map(|_| SlotId::of_key(prefix))
+    };
+    definition.prefixes.iter().map(slot_of).collect::<Option<_>>().unwrap_or_else(SlotSet::all)
+}
+
+/// The questions for one version of a definition.
+struct Rounds<'a, 'd> {
+    call: &'a Call,
+    kind: Kind,
+    args: &'a [&'a [u8]],
+    index: &'a NamedDefinition,
+    known: &'a mut Cow<'d, Definitions>,
+    deadline: &'a Deadline,
+}
+
+impl Rounds<'_, '_> {
+    /// Asks until each slot has an answer. Fails with [`Stop::Outdated`] if it has learned a newer definition.
+    fn collect_parts(&mut self, runner: &mut Runner<'_, '_>, timeout_ms: Option<u64>) -> Result<Vec<Vec<u8>>, Stop> {
+        let (mut coverage, mut parts) = (Coverage::new(slots_of(&self.index.definition)), Vec::new());
+        let (mut pause_ms, mut failing_since_ms) = (PAUSE_MS[0], None);
+        while !coverage.is_complete() {
+            redirect::check_readable(runner.engine)?;
+            self.deadline.start(timeout_ms);
+            let (mut failure, mut is_building) = (None, false);
+            for (node, question, answer) in self.ask(runner, &coverage)? {
+                match answer {
+                    Ok(ShardAnswer::Part(remainder, part)) => {
+                        coverage.on_answer(&question.assignment, *remainder);
+                        parts.push(part);
+                        continue;
+                    }
+                    Ok(ShardAnswer::Building) => is_building = true,
+                    Ok(ShardAnswer::NotServed) => {
+                        let slots = question.assignment.slots.range_text();
+                        failure = Some(format!("The node {} does not serve the slots {slots:.100}", node.as_str()));
+                    }
+                    Ok(ShardAnswer::OtherVersion) => failure = Some(self.agree_with(runner, node)?),
+                    Err(ShardError::Unavailable(reason)) => failure = Some(reason),
+                    Err(ShardError::Failed(error)) => return Err(error.into()),
+                }
+                coverage.on_failure(&question.assignment);
+            }
+            if let Some(reason) = failure {
+                runner.require_pool()?;
+                let since_ms = *failing_since_ms.get_or_insert_with(clock::steady_ms);
+                std::thread::sleep(Duration::from_millis(pause_ms));
+                pause_ms = (2 * pause_ms).min(PAUSE_MS[1]);
+                if self.deadline.is_over() || clock::steady_ms() > since_ms + UNAVAILABLE_MS_MAX {
+                    return Err(ReplyError::from(ShardError::Unavailable(reason)).into());
+                }
+            } else if is_building {
+                self.deadline.reset();
+            }
+            if (runner.is_cancelled)() || self.deadline.is_over() {
+                return Err(Stop::Interrupted);
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Asks the other nodes, and meanwhile computes the part of this node.
+    fn ask(&self, runner: &mut Runner<'_, '_>, coverage: &Coverage) -> Result<Vec<Answered>, Stop> {
+        let (engine, layout) = (runner.engine, runner.engine.layout().expect("cluster mode is on"));
+        let mut assignments = coverage.assignments(&layout).ok_or(redirect::NOT_SERVED)?;
+        let reads_own_copy = self.call.reads_replicas && !redirect::lacks_shard_data(engine);
+        let own = assignments.remove(&if reads_own_copy { layout.primary } else { layout.myself });
+        if !assignments.is_empty() {
+            runner.require_pool()?;
+        }
+        let version = self.known.version(&self.index.name).expect("the index is known");
+        let question = |assignment| Question { kind: self.kind, index: self.index.name.clone(), version, assignment };
+        let send = |(node, assignment)| {
+            let question = question(assignment);
+            let wait = engine.ask_shard(node, &[&[&b"QUERY"[..], &question.encode(self.call)], self.args].concat());
+            (node, question, wait)
+        };
+        let (pending, mut answers): (Vec<_>, _) = (assignments.into_iter().map(send).collect(), Vec::new());
+        if let Some(question) = own.map(question) {
+            let answer = shard::answer(self.call, &question, runner, self.args, self.deadline)?;
+            answers.push((layout.myself, question, Ok(answer)));
+        }
+        for (node, question, wait) in pending {
+            let is_replaced = |now: &Layout| layout.shards.contains_key(&node) && !now.shards.contains_key(&node);
+            let must_stop = || {
+                (runner.is_cancelled)()
+                    || self.deadline.is_over()
+                    || redirect::check_readable(engine).is_err()
+                    || engine.layout().is_some_and(|now| is_replaced(&now))
+            };
+            let decode = |reply: Vec<u8>| ShardAnswer::decode(&reply).ok_or(ShardError::Failed(DAMAGED_MESSAGE));
+            answers.push((node, question, wait(&must_stop).and_then(decode)));
+        }
+        Ok(answers)
+    }
+
+    /// Called if a node has another version of the definition. Fails with [`Stop::Outdated`] if a newer one exists.
+    /// Otherwise updates the node, and returns a reason for the next round.
+    fn agree_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
+        let (engine, name) = (runner.engine, &self.index.name);
+        let version = self.known.version(name);
+        self.known.to_mut().merge(&engine.catalog.current().indexes);
+        if self.known.version(name) != version {
+            return Err(Stop::Outdated);
+        }
+        runner.require_pool()?;
+        let reports = exchange::fetch(engine, [node], self.known);
+        *self.known = Cow::Owned(exchange::newest(self.known, &reports));
+        if self.known.version(name) != version {
+            return Err(Stop::Outdated);
+        }
+        match exchange::update(engine, &reports, self.known).remove(&node) {
+            Some(Err(ShardError::Failed(error))) => Err(error.into()),
+            _ => Ok(format!("The node {} has an older definition of the index", node.as_str())),
+        }
+    }
+}
+
+type Answered = (NodeId, Question, Result<ShardAnswer, ShardError>);

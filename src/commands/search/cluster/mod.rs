@@ -1,0 +1,12 @@
+//! Indexes in a cluster. Each shard indexes its own keys, and any node answers for all shards.
+//!
+//! The nodes talk with the subcommands of FT._SHARD, whose handlers are in `shard`. Each reply is one string.
+
+mod change;
+mod coordinator;
+mod messages;
+mod shard;
+
+pub(super) use self::change::change_on_all_shards;
+pub(super) use self::coordinator::{coordinate, known_definitions};
+pub use self::shard::{shard_definitions, shard_info, shard_merge, shard_purge, shard_query};

@@ -1,0 +1,124 @@
+//! The handlers of FT._SHARD, with which other nodes ask this one.
+
+use std::sync::Arc;
+
+use cairn_search::Definitions;
+
+use super::messages::{Question, ShardAnswer};
+use crate::acl::selector::READ;
+use crate::base::clock;
+use crate::commands::catalog::merge_indexes;
+use crate::commands::search::call::{Call, Deadline, Runner, run_soon};
+use crate::commands::search::define::remove_keys;
+use crate::commands::search::info::State;
+use crate::commands::search::matches::{Stop, wait_until_complete};
+use crate::commands::search::scan::Scan;
+use crate::commands::search::task::Task;
+use crate::engine::search::SlotAccess;
+use crate::engine::search::exchange::Report;
+use crate::engine::search::shards::DAMAGED_MESSAGE;
+use crate::execution::acl_check::AllowedKeys;
+use crate::execution::{CommandResult, Cx, redirect};
+use crate::resp::ReplyError;
+use crate::types::features::Feature;
+
+/// After this time, a shard reports that it is still building the index.
+const BUILD_WAIT_MS: u64 = 200;
+
+/// The node that asks acts for any of its users. So it needs the permission for all keys.
+fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if !cx.engine().cluster.is_enabled() && !cx.session.has_final_writes() {
+        Err(ReplyError::new("ERR This instance has cluster support disabled"))
+    } else if AllowedKeys::of_call(cx.session, cx.command, args, READ).is_some() {
+        Err(ReplyError::new("NOPERM This user may not read all keys"))
+    } else {
+        Ok(())
+    }
+}
+
+/// FT._SHARD DEFINITIONS digest
+pub fn shard_definitions(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    let (engine, digest) = (cx.engine(), u64::from_le_bytes(args[2].try_into().map_err(|_| DAMAGED_MESSAGE)?));
+    let refusal = engine.check_newer_write(Feature::Search, cx.session).err();
+    cx.reply.bulk(&Report::encode(&engine.catalog.current().indexes, digest, refusal));
+    Ok(())
+}
+
+/// FT._SHARD MERGE definitions
+pub fn shard_merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    merge_indexes(cx, &Definitions::decode(args[2]).ok_or(DAMAGED_MESSAGE)?)?;
+    cx.reply.bulk(b"");
+    Ok(())
+}
+
+/// FT._SHARD PURGE index: removes the keys of an index.
+pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    remove_keys(cx, args, args[2])?;
+    cx.reply.bulk(b"");
+    Ok(())
+}
+
+/// FT._SHARD INFO index
+pub fn shard_info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    let state = State::of(cx.engine(), args[2]);
+    cx.reply.bulk(&state.encode());
+    Ok(())
+}
+
+/// FT._SHARD QUERY question command index argument [argument ...]
+pub fn shard_query(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    let mut call = Call { reads_replicas: false, ..Call::new(cx, args) };
+    let question = Question::decode(args[2], &mut call).ok_or(DAMAGED_MESSAGE)?;
+    run_soon(cx, &cx.engine().pool, args, move |runner, args, reply| {
+        reply.bulk(&answer(&call, &question, runner, &args[3..], &Deadline::default())?.encode());
+        Ok(())
+    })
+}
+
+/// Computes the part of this node. `args` is the command of the client.
+pub(super) fn answer(
+    call: &Call,
+    question: &Question,
+    runner: &mut Runner<'_, '_>,
+    args: &[&[u8]],
+    deadline: &Deadline,
+) -> Result<ShardAnswer, Stop> {
+    let (engine, asked) = (runner.engine, &question.assignment);
+    while !(runner.is_cancelled)() && !deadline.is_over() {
+        let layout = engine.layout().expect("cluster mode is on");
+        let has_role = !engine.is_replica() && layout.primary == layout.myself
+            || call.reads_replicas && !redirect::lacks_shard_data(engine);
+        if !has_role || redirect::check_readable(engine).is_err() || layout.answerable(asked).is_empty() {
+            return Ok(ShardAnswer::NotServed);
+        }
+        let catalog = engine.catalog.current();
+        let named = catalog.indexes.get(&question.index);
+        let Some(named) = named.filter(|_| catalog.indexes.version(&question.index) == Some(question.version)) else {
+            return Ok(ShardAnswer::OtherVersion);
+        };
+        // The indexes follow the catalog a moment later.
+        let live =
+            engine.indexes.find(&question.index).filter(|live| Arc::ptr_eq(live.definition(), &named.definition));
+        let Some(live) = live else { return Ok(ShardAnswer::NotServed) };
+        let task = Task::parse(question.kind, args, call.settings, live.definition())?;
+        let end_ms = clock::steady_ms() + BUILD_WAIT_MS;
+        match wait_until_complete(engine, &live, &mut runner.access, &|| clock::steady_ms() > end_ms) {
+            Err(Stop::Interrupted) if matches!(runner.access, SlotAccess::Waiting(_)) => {
+                return Ok(ShardAnswer::Building);
+            }
+            Err(Stop::Outdated) => continue,
+            outcome => outcome?,
+        }
+        let read = |scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>| task.part(scan, access);
+        match Scan::run(call, runner, &live, task.selection(), deadline, Some(asked), read) {
+            Err(Stop::Outdated) => {}
+            outcome => return outcome.map(|(part, rest)| ShardAnswer::Part(rest.expect("it has an assignment"), part)),
+        }
+    }
+    Err(Stop::Interrupted)
+}

@@ -1,0 +1,271 @@
+//! Finds and writes the hits of FT.SEARCH.
+
+use cairn_search::{Cell, Decoder, Encoder, FieldKind, Hit, Order, Scalar, SearchOptions, SortValue, Sorting};
+
+use super::content::{Document, REPLY_BYTES_MAX, write_fields};
+use super::matches::Stop;
+use super::request::{Content, Request};
+use super::scan::Scan;
+use crate::base::clock;
+use crate::base::number::format_double;
+use crate::engine::search::SlotAccess;
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
+
+pub(super) const REPLY_TOO_LARGE: ReplyError =
+    ReplyError::new("ERR the reply is too large. Ask for fewer hits or fields");
+
+/// The requested hits, in the protocol of the client.
+#[derive(Default)]
+pub(super) struct Page {
+    total: u64,
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+/// The matches in the order of the reply. The list ends at some point after the requested page.
+struct Ranking<'s> {
+    total: usize,
+    /// A hit has its sort value here if the field is not SORTABLE.
+    hits: Vec<(Hit<'s>, Option<Vec<u8>>)>,
+}
+
+/// A hit in the part of a shard.
+struct SentHit<'p> {
+    score: f64,
+    sort_value: Cell<'p>,
+    /// The id and the slot.
+    age: (u64, u64),
+    bytes: &'p [u8],
+}
+
+pub(super) fn page(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Page, Stop> {
+    collect(scan, request, (request.offset, request.count), access, |_, _| {})
+}
+
+/// Returns the total, and the hits of this shard up to the end of the requested page.
+pub(super) fn part(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Vec<u8>, Stop> {
+    let (count, mut hits) = (if request.count == 0 { 0 } else { request.offset + request.count }, Encoder::default());
+    let page = collect(scan, request, (0, count), access, |hit, bytes| {
+        hits.float(hit.score);
+        hits.cell(
+            match hit.sort_value {
+                SortValue::Number(number) => Some(Scalar::Number(number)),
+                SortValue::Text(text) => Some(Scalar::Text(text.into())),
+                SortValue::Missing => None,
+            }
+            .as_ref(),
+        );
+        hits.number(hit.id);
+        hits.number(hit.slot.into());
+        hits.bytes(bytes);
+    })?;
+    let mut head = Encoder::default();
+    head.number(page.total);
+    head.number(page.count as u64);
+    Ok([head.finish(), hits.finish()].concat())
+}
+
+/// Returns `None` if a part is damaged.
+pub(super) fn join(request: &Request<'_>, parts: &[Vec<u8>]) -> Option<Page> {
+    let (mut page, mut hits) = (Page::default(), Vec::new());
+    for part in parts {
+        Decoder::read_all(part, |decoder| {
+            page.total = page.total.saturating_add(decoder.number()?);
+            decoder.list::<(), ()>(|decoder| {
+                let (score, sort_value) = (decoder.float()?, decoder.cell()?);
+                hits.push(SentHit {
+                    score,
+                    sort_value,
+                    age: (decoder.number()?, decoder.number()?),
+                    bytes: decoder.bytes()?,
+                });
+                Some(())
+            })
+        })?;
+    }
+    // This is the order of `Order::Score` and of `Order::Field`.
+    hits.sort_by(|one, other| {
+        let Some(sort) = request.sort else { return other.score.total_cmp(&one.score).then(one.age.cmp(&other.age)) };
+        let values = one.sort_value.as_ref().zip(other.sort_value.as_ref());
+        let ascending =
+            values.map_or(std::cmp::Ordering::Equal, |(a, b)| a.total_order(b)).then(one.age.cmp(&other.age));
+        let missing_last = one.sort_value.is_none().cmp(&other.sort_value.is_none());
+        missing_last.then(if sort.is_descending { ascending.reverse() } else { ascending })
+    });
+    for hit in hits.iter().skip(request.offset).take(request.count) {
+        page.count += 1;
+        page.bytes.extend_from_slice(hit.bytes);
+    }
+    Some(page)
+}
+
+/// Writes `count` hits after the first `offset` ones. Calls `on_hit` with each and with its bytes.
+fn collect(
+    scan: &Scan<'_>,
+    request: &Request<'_>,
+    (offset, count): (usize, usize),
+    access: &mut SlotAccess<'_, '_>,
+    mut on_hit: impl FnMut(&Hit<'_>, &[u8]),
+) -> Result<Page, Stop> {
+    let (mut bytes, mut written_count, mut dropped_count) = (Vec::new(), 0, 0);
+    let mut out = ReplyWriter::new(&mut bytes, scan.call.protocol);
+    // Later matches take the place of the hits that no longer match.
+    let total = loop {
+        let ranking = rank(scan, request, access, if count == 0 { 0 } else { offset + count + 2 * dropped_count })?;
+        for (hit, sort_key) in ranking.hits.iter().skip(offset + written_count + dropped_count) {
+            if written_count == count {
+                break;
+            }
+            let (hit, start) =
+                (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
+            if scan
+                .read_document(&hit, access, |document| write_hit(&mut out, scan, request, &hit, document))?
+                .is_some()
+            {
+                written_count += 1;
+                on_hit(&hit, out.bytes_after(start));
+            } else {
+                dropped_count += 1;
+                out.truncate(start);
+            }
+            if out.len() > scan.call.reply_bytes_max {
+                return Err(REPLY_TOO_LARGE.into());
+            }
+        }
+        if written_count == count || ranking.hits.len() == ranking.total {
+            break ranking.total - dropped_count;
+        }
+    };
+    Ok(Page { total: total as u64, count: written_count, bytes })
+}
+
+/// Returns at least the first `count` matches, if there are so many.
+fn rank<'s>(
+    scan: &Scan<'s>,
+    request: &Request<'_>,
+    access: &mut SlotAccess<'_, '_>,
+    count: usize,
+) -> Result<Ranking<'s>, Stop> {
+    let (snapshot, definition) = (scan.snapshot, scan.definition());
+    let (mut order, mut count, mut sort_by_key) = (Order::Score, count.min(snapshot.document_count()), None);
+    if let Some(sort) = request.sort {
+        let unknown = || ReplyError::with_quoted_bytes("Property `", sort.field, "` not loaded nor in schema");
+        let at = definition.find_field(sort.field).ok_or_else(unknown)?;
+        let field = &definition.fields[at];
+        if field.kind == FieldKind::Numeric || field.sorting != Sorting::None && field.kind != FieldKind::Geo {
+            order = Order::Field { field: at, is_descending: sort.is_descending };
+        } else if count > 0 {
+            (order, count) = (Order::Age, snapshot.document_count());
+            sort_by_key = Some((&field.identifier, sort.is_descending));
+        }
+    }
+    let scorer = Some(request.selection.scorer()).filter(|_| request.with_scores || request.sort.is_none());
+    let found =
+        scan.with_options(|options| snapshot.search(&scan.query, &SearchOptions { order, count, scorer, ..options }))?;
+    let mut ranking = Ranking { total: found.total, hits: found.hits.into_iter().map(|hit| (hit, None)).collect() };
+    if let Some((identifier, is_descending)) = sort_by_key {
+        sort_by_values_of_keys(scan, &mut ranking, identifier, is_descending, access)?;
+    }
+    Ok(ranking)
+}
+
+/// For a field without SORTABLE. The order is that of [`Order::Field`].
+fn sort_by_values_of_keys(
+    scan: &Scan<'_>,
+    ranking: &mut Ranking<'_>,
+    identifier: &[u8],
+    is_descending: bool,
+    access: &mut SlotAccess<'_, '_>,
+) -> Result<(), Stop> {
+    let mut bytes = 0;
+    for (hit, sort_key) in &mut ranking.hits {
+        *sort_key =
+            match scan.read_key(hit, access, |entry| Document::of(entry, clock::unix_ms())?.first(identifier)?)? {
+                None if scan.may_have_moved(hit) => return Err(Stop::Outdated),
+                value => value.flatten(),
+            };
+        bytes += sort_key.as_ref().map_or(0, Vec::len);
+        if bytes > REPLY_BYTES_MAX {
+            return Err(ReplyError::new("ERR the values to sort are too large. Make the field SORTABLE").into());
+        }
+    }
+    ranking.hits.sort_unstable_by(|(one, one_key), (other, other_key)| {
+        let ascending = one_key.cmp(other_key).then(one.id.cmp(&other.id));
+        one_key.is_none().cmp(&other_key.is_none()).then(if is_descending { ascending.reverse() } else { ascending })
+    });
+    Ok(())
+}
+
+fn write_hit(
+    reply: &mut ReplyWriter<'_>,
+    scan: &Scan<'_>,
+    request: &Request<'_>,
+    hit: &Hit<'_>,
+    document: Document<'_>,
+) {
+    let (definition, has_names) = (scan.definition(), reply.protocol == Protocol::Resp3);
+    let name = |reply: &mut ReplyWriter<'_>, name: &str| {
+        if has_names {
+            reply.simple(name);
+        }
+    };
+    if has_names {
+        reply.map(request.part_count() + 2);
+    }
+    name(reply, "id");
+    reply.bulk(hit.key);
+    if request.with_scores {
+        name(reply, "score");
+        reply.double(hit.score);
+    }
+    if request.with_payloads {
+        name(reply, "payload");
+        reply.bulk_or_null(definition.payload_field.as_ref().and_then(|field| document.first(field)?).as_deref());
+    }
+    if request.with_sort_keys {
+        name(reply, "sortkey");
+        match hit.sort_value {
+            SortValue::Number(number) => reply.bulk_text(&format!("#{}", format_double(number))),
+            SortValue::Text(text) => reply.bulk(&[b"$", text].concat()),
+            SortValue::Missing => reply.null(),
+        }
+    }
+    if !matches!(request.content, Content::Nothing) {
+        name(reply, "extra_attributes");
+        write_fields(reply, document, definition, request);
+    }
+    if has_names {
+        reply.simple("values");
+        reply.array(0);
+    }
+}
+
+impl Page {
+    pub fn write(&self, request: &Request<'_>, reply: &mut ReplyWriter<'_>) {
+        write_head(reply, self.total, self.count, 1 + request.part_count());
+        reply.raw(&self.bytes);
+        write_tail(reply, self.total);
+    }
+}
+
+/// Writes the part of a reply before its results. In RESP2, each result has `width` elements.
+pub(super) fn write_head(reply: &mut ReplyWriter<'_>, total: u64, count: usize, width: usize) {
+    if reply.protocol == Protocol::Resp2 {
+        reply.array(1 + count * width);
+        return reply.unsigned(total);
+    }
+    reply.map(5);
+    reply.simple("attributes");
+    reply.array(0);
+    ["format", "STRING", "results"].iter().for_each(|word| reply.simple(word));
+    reply.array(count);
+}
+
+pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64) {
+    if reply.protocol == Protocol::Resp3 {
+        reply.simple("total_results");
+        reply.unsigned(total);
+        reply.simple("warning");
+        reply.array(0);
+    }
+}

@@ -1,0 +1,179 @@
+//! A *scan* is one attempt of a query on one snapshot of an index.
+//!
+//! The search reads the snapshot without locks. Then the slot of a hit is locked to read its key. If the document has
+//! changed meanwhile, it is tested again. So each hit in a reply matches the query.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cairn_search::{Definition, Hit, Matches, Order, Query, Scorer, SearchOptions, Snapshot};
+
+use super::call::{Call, Deadline, Runner};
+use super::content::Document;
+use super::matches::{self, Stop};
+use super::selection::Selection;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::base::{clock, random};
+use crate::cluster::coverage::{Assignment, Layout, Remainder};
+use crate::engine::Engine;
+use crate::engine::search::rows::read_row;
+use crate::engine::search::{LiveIndex, SlotAccess};
+use crate::store::{DbRef, EntryRef};
+
+/// On a worker, the limit for the size of a request, of a value, and of the new documents to invert.
+pub(super) const WORKER_BYTES_MAX: usize = 32 << 10;
+
+/// The part of a cluster that a scan covers.
+struct Scope<'a> {
+    asked: &'a Assignment,
+    /// The layout at the time of the snapshot.
+    layout: Arc<Layout>,
+    slots: SlotSet,
+}
+
+pub(super) struct Scan<'a> {
+    pub call: &'a Call,
+    pub snapshot: &'a Snapshot,
+    pub query: Query,
+    pub must_stop: &'a dyn Fn() -> bool,
+    engine: &'a Engine,
+    live: &'a LiveIndex,
+    selection: &'a Selection<'a>,
+    scope: Option<Box<Scope<'a>>>,
+    /// In a cluster, the hits whose keys were gone.
+    missing_keys: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+impl Scan<'_> {
+    /// Calls `read` with a snapshot that has all earlier writes. With an assignment, also returns its remainder.
+    pub fn run<R>(
+        call: &Call,
+        Runner { engine, access, is_cancelled }: &mut Runner<'_, '_>,
+        live: &Arc<LiveIndex>,
+        selection: &Selection<'_>,
+        deadline: &Deadline,
+        asked: Option<&Assignment>,
+        read: impl FnOnce(&Scan<'_>, &mut SlotAccess<'_, '_>) -> Result<R, Stop>,
+    ) -> Result<(R, Option<Box<Remainder>>), Stop> {
+        let (query, stale_mark_count) = (selection.query(live.definition())?, live.stale_mark_count());
+        matches::wait_until_complete(engine, live, access, is_cancelled)?;
+        deadline.start(selection.timeout_ms);
+        let must_stop = &|| is_cancelled() || deadline.is_over();
+        let scope = asked.zip(engine.layout());
+        let snapshot = &matches::snapshot(engine, live, access, must_stop)?;
+        if matches!(access, SlotAccess::Until(..)) && snapshot.raw_bytes() > WORKER_BYTES_MAX {
+            return Err(Stop::Interrupted);
+        } else if scope.as_ref().is_some_and(|(_, before)| engine.layout().is_none_or(|now| !Arc::ptr_eq(before, &now)))
+        {
+            return Err(Stop::Outdated);
+        }
+        let scope = scope.map(|(asked, layout)| Box::new(Scope { asked, slots: layout.answerable(asked), layout }));
+        let missing_keys = RefCell::default();
+        let scan = Scan { call, snapshot, query, must_stop, engine, live, selection, scope, missing_keys };
+        let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
+        if live.is_closed() || live.stale_mark_count() != stale_mark_count { Err(Stop::Outdated) } else { Ok(result) }
+    }
+
+    fn remainder(&self, scope: &Scope<'_>) -> Result<Box<Remainder>, Stop> {
+        let (now, missing_keys) = (self.engine.layout().expect("cluster mode stays on"), self.missing_keys.borrow());
+        let missing = missing_keys.iter().map(|key| SlotId::of_key(key)).collect();
+        let (mut remainder, split) = scope.layout.remainder(&now, scope.asked, &missing);
+        if !split.is_empty() {
+            let has_counted = |slot, key: &[u8]| {
+                split.contains(slot_id(slot)) && self.covers(slot, key) && !missing_keys.contains(key)
+            };
+            let options = SearchOptions { filter: Some(&has_counted), ..self.options() };
+            let counted = self.snapshot.matches(&self.query, &options)?;
+            remainder.counted_keys = counted.iter().map(|found| found.key().to_vec()).collect();
+        }
+        Ok(Box::new(remainder))
+    }
+
+    pub fn definition(&self) -> &Arc<Definition> {
+        self.live.definition()
+    }
+
+    /// Returns true if a missing key of this hit may have moved to another shard.
+    pub fn may_have_moved(&self, hit: &Hit<'_>) -> bool {
+        self.engine.layout().is_some_and(|layout| !layout.keeps_keys_of(slot_id(hit.slot)))
+    }
+
+    // ---- the snapshot ---------------------------------------------------------------------------------------------
+
+    fn covers(&self, slot: u16, key: &[u8]) -> bool {
+        let is_in = |scope: &Scope<'_>| scope.slots.contains(slot_id(slot)) && !scope.asked.counted_keys.contains(key);
+        self.scope.as_deref().is_none_or(is_in)
+            && self.call.may_read(key)
+            && self.selection.keys.as_ref().is_none_or(|keys| keys.binary_search(&key).is_ok())
+    }
+
+    fn options(&self) -> SearchOptions<'_> {
+        SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: self.must_stop }
+    }
+
+    /// Calls `search` with options that leave out the keys that the query must not see.
+    pub fn with_options<R>(&self, search: impl FnOnce(SearchOptions<'_>) -> R) -> R {
+        let covers = |slot, key: &[u8]| self.covers(slot, key);
+        let has_filter = self.scope.is_some() || self.call.key_patterns.is_some() || self.selection.keys.is_some();
+        search(SearchOptions { filter: has_filter.then_some(&covers), ..self.options() })
+    }
+
+    pub fn matches(&self, scorer: Option<Scorer>) -> Result<Matches<'_>, Stop> {
+        Ok(self.with_options(|options| self.snapshot.matches(&self.query, &SearchOptions { scorer, ..options }))?)
+    }
+
+    // ---- the keys -------------------------------------------------------------------------------------------------
+
+    /// Calls `read` with the entry of a hit, while its slot is locked. Returns `None` if the key is gone.
+    pub fn read_key<R>(
+        &self,
+        hit: &Hit<'_>,
+        access: &mut SlotAccess<'_, '_>,
+        read: impl FnOnce(EntryRef<'_>) -> R,
+    ) -> Result<Option<R>, Stop> {
+        if (self.must_stop)() {
+            return Err(Stop::Interrupted);
+        }
+        let (hash, is_on_worker) =
+            (self.engine.keyspace.hasher().hash(hit.key), matches!(access, SlotAccess::Until(..)));
+        access.read(slot_id(hit.slot), |db: DbRef<'_>| match db.find(hash, hit.key).map(|at| db.entry(at)) {
+            Some(entry) if is_on_worker && entry.memory_bytes() > WORKER_BYTES_MAX => Err(Stop::Interrupted),
+            entry => Ok(entry.map(read)),
+        })?
+    }
+
+    /// Calls `read` with the value of a hit. Returns `None` if the key no longer matches, even after such a call.
+    pub fn read_document<R>(
+        &self,
+        hit: &Hit<'_>,
+        access: &mut SlotAccess<'_, '_>,
+        mut read: impl FnMut(Document<'_>) -> R,
+    ) -> Result<Option<R>, Stop> {
+        let found = self.read_key(hit, access, |entry| {
+            let now_ms = clock::unix_ms();
+            let document = Document::of(entry, now_ms)?;
+            let new_row = match self.live.has_document(slot_id(hit.slot), hit.key, hit.id) {
+                true => None,
+                false => Some(read_row(self.definition(), entry, now_ms).ok()??),
+            };
+            let copy = document.cheap_copy();
+            Some((new_row, copy.is_none().then(|| read(document)), copy))
+        })?;
+        if found.is_none() && self.scope.is_some() {
+            self.missing_keys.borrow_mut().insert(hit.key.to_vec());
+        }
+        let Some((new_row, result, copy)) = found.flatten() else { return Ok(None) };
+        if let Some(row) = new_row
+            && !self.query.matches(self.definition(), &row, random::below(u64::MAX), self.must_stop)?
+        {
+            return Ok(None);
+        }
+        Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))))
+    }
+}
+
+fn slot_id(number: u16) -> SlotId {
+    SlotId::new(number).expect("the index got the number of a slot")
+}

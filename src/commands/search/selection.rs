@@ -1,0 +1,157 @@
+//! The options that FT.SEARCH and FT.AGGREGATE share. They select the documents, and give them scores.
+
+use cairn_search::{Definition, Dialect, Language, Query, QueryOptions, Scorer};
+
+use crate::base::number::{parse_i64, parse_u64};
+use crate::config::Config;
+use crate::resp::ReplyError;
+
+/// From this dialect on, a JSON path returns all its values, as an array.
+const DIALECT_WITH_ARRAYS: usize = 3;
+const DEFAULT_TANH_FACTOR: f64 = 4.0;
+
+/// The directives that a query uses. In a cluster, those of the coordinator apply.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    pub dialect: usize,
+    /// 0 means no limit.
+    pub timeout_ms: u64,
+    pub results_max: usize,
+}
+
+impl Settings {
+    pub fn of(config: &Config) -> Settings {
+        let (dialect, timeout_ms) = (config.search_default_dialect, config.search_timeout);
+        Settings { dialect, timeout_ms, results_max: config.search_max_search_results }
+    }
+}
+
+pub(super) struct Selection<'a> {
+    text: &'a [u8],
+    query_options: QueryOptions<'a>,
+    dialect: usize,
+    /// Further queries that a document must match.
+    pub filters: Vec<Vec<u8>>,
+    /// INKEYS, sorted.
+    pub keys: Option<Vec<&'a [u8]>>,
+    scorer: Scorer,
+    tanh_factor: f64,
+    /// `None` means no limit.
+    pub timeout_ms: Option<u64>,
+}
+
+pub(super) fn error(text: String) -> ReplyError {
+    ReplyError::Text(text.into())
+}
+
+/// The arguments that are not parsed yet, and the option to which the next ones belong.
+pub(super) struct Arguments<'a> {
+    pub rest: &'a [&'a [u8]],
+    pub option: String,
+}
+
+impl<'a> Arguments<'a> {
+    pub fn take(&mut self, count: usize) -> Result<&'a [&'a [u8]], ReplyError> {
+        self.rest.split_off(..count).ok_or_else(|| error(format!("Bad arguments for {}: too few", self.option)))
+    }
+
+    pub fn parse<T>(&mut self, expected: &str, parse: impl FnOnce(&'a [u8]) -> Option<T>) -> Result<T, ReplyError> {
+        parse(self.take(1)?[0]).ok_or_else(|| error(format!("Bad arguments for {}: expected {expected}", self.option)))
+    }
+
+    pub fn count(&mut self) -> Result<usize, ReplyError> {
+        self.parse("an integer that is not negative", |text| parse_u64(text)?.try_into().ok())
+    }
+
+    pub fn list(&mut self) -> Result<&'a [&'a [u8]], ReplyError> {
+        self.count().and_then(|count| self.take(count))
+    }
+
+    pub fn skip(&mut self, word: &str) -> bool {
+        self.rest.first().is_some_and(|first| first.eq_ignore_ascii_case(word.as_bytes())) && self.take(1).is_ok()
+    }
+
+    /// Takes the name of the next option. Returns false at the end.
+    pub fn next_option(&mut self) -> bool {
+        let Some(option) = self.rest.split_off_first() else { return false };
+        self.option = option[..option.len().min(64)].escape_ascii().to_string().to_uppercase();
+        true
+    }
+}
+
+impl<'a> Selection<'a> {
+    pub fn new(text: &'a [u8], settings: Settings) -> Selection<'a> {
+        Selection {
+            text,
+            query_options: QueryOptions::default(),
+            dialect: settings.dialect,
+            filters: Vec::new(),
+            keys: None,
+            scorer: Scorer::Bm25,
+            tanh_factor: DEFAULT_TANH_FACTOR,
+            timeout_ms: Some(settings.timeout_ms).filter(|timeout_ms| *timeout_ms > 0),
+        }
+    }
+
+    /// Parses the values of the present option. Fails if the option is unknown.
+    pub fn parse_option(&mut self, arguments: &mut Arguments<'a>) -> Result<(), ReplyError> {
+        let query = &mut self.query_options;
+        match arguments.option.as_str() {
+            "VERBATIM" => query.is_verbatim = true,
+            "NOSTOPWORDS" => query.keeps_stop_words = true,
+            "INORDER" => query.is_in_order = true,
+            // The total is always exact.
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            // A negative number means no limit.
+            "SLOP" => query.slop = arguments.parse("an integer", parse_i64)?.try_into().ok(),
+            "LANGUAGE" => query.language = Some(arguments.parse("a supported language", Language::parse)?),
+            "INFIELDS" => query.text_fields = arguments.list()?,
+            "PARAMS" => {
+                let (pairs, []) = arguments.list()?.as_chunks() else {
+                    return Err(ReplyError::new("Parameters must be specified in PARAM VALUE pairs"));
+                };
+                query.parameters = pairs;
+            }
+            "INKEYS" => self.keys.insert(arguments.list()?.to_vec()).sort_unstable(),
+            "TIMEOUT" => self.timeout_ms = Some(arguments.count()? as u64).filter(|timeout_ms| *timeout_ms > 0),
+            "DIALECT" => {
+                let dialect = |text| parse_u64(text).filter(|it| (1..=4).contains(it));
+                self.dialect = arguments.parse("1, 2, 3 or 4", dialect)? as usize;
+            }
+            "BM25STD_TANH_FACTOR" => {
+                let factor = |text| parse_u64(text).filter(|it| *it > 0);
+                self.tanh_factor = arguments.parse("an integer above 0", factor)? as f64;
+            }
+            "SCORER" => {
+                let scorer = |name: &[u8]| match &name.to_ascii_uppercase()[..] {
+                    b"BM25STD" => Some(Scorer::Bm25),
+                    b"BM25STD.NORM" => Some(Scorer::Normalized),
+                    b"BM25STD.TANH" => Some(Scorer::Tangent(DEFAULT_TANH_FACTOR)),
+                    b"DOCSCORE" => Some(Scorer::Document),
+                    _ => None,
+                };
+                self.scorer = arguments.parse("BM25STD, BM25STD.NORM, BM25STD.TANH or DOCSCORE", scorer)?;
+            }
+            option @ ("HIGHLIGHT" | "SUMMARIZE" | "EXPLAINSCORE" | "EXPANDER" | "PAYLOAD" | "FORMAT") => {
+                return Err(error(format!("{option} is not supported")));
+            }
+            option => return Err(error(format!("Unknown argument `{option}`"))),
+        }
+        Ok(())
+    }
+
+    pub fn scorer(&self) -> Scorer {
+        if let Scorer::Tangent(_) = self.scorer { Scorer::Tangent(self.tanh_factor) } else { self.scorer }
+    }
+
+    pub fn returns_arrays(&self) -> bool {
+        self.dialect >= DIALECT_WITH_ARRAYS
+    }
+
+    pub fn query(&self, definition: &Definition) -> Result<Query, ReplyError> {
+        let dialect = if self.dialect == 1 { Dialect::First } else { Dialect::Second };
+        let options = QueryOptions { dialect, ..self.query_options };
+        let texts = [self.text].into_iter().chain(self.filters.iter().map(Vec::as_slice));
+        Ok(Query::all_of(texts.map(|text| Query::parse(text, definition, &options)).collect::<Result<_, _>>()?))
+    }
+}

@@ -1,0 +1,148 @@
+//! Spreads the definitions of indexes among the primaries of a cluster. [`Definitions`] has the rules of their versions.
+//!
+//! A command reads the definitions of a majority of the primaries, and sends its change to all that it can reach. A
+//! background thread brings the others up to date: nodes that were away, new shards, and replicas that have taken over.
+//! It exists only on nodes that have had an index. Replicas learn only from their stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_search::{Decoder, Definitions, Encoder};
+
+use super::shards::{DAMAGED_MESSAGE, ShardError};
+use crate::base::{clock, random};
+use crate::cluster::NodeId;
+use crate::engine::Engine;
+use crate::resp::ReplyError;
+
+/// A node that needs longer for its reply counts as unavailable.
+const REPLY_MS_MAX: u64 = 3000;
+const STEP: Duration = Duration::from_secs(1);
+/// Without a known change, one random primary is checked after this many steps.
+const STEPS_PER_CHECK: u64 = 5;
+
+/// The reply to FT._SHARD DEFINITIONS.
+pub struct Report {
+    pub definitions: Definitions,
+    /// The reason why the node cannot take a new index.
+    pub refusal: Option<ReplyError>,
+}
+
+impl Report {
+    /// Leaves out the definitions if they have the digest of the node that asks.
+    pub fn encode(definitions: &Definitions, their_digest: u64, refusal: Option<ReplyError>) -> Vec<u8> {
+        let mut encoder = Encoder::default();
+        encoder.bytes(&if definitions.digest() == their_digest { Vec::new() } else { definitions.encode() });
+        encoder.bytes(refusal.as_ref().map_or(&[][..], |error| error.bytes()));
+        encoder.finish()
+    }
+
+    fn decode(message: &[u8], own: &Definitions) -> Option<Report> {
+        let (definitions, refusal) = Decoder::read_all(message, |decoder| Some((decoder.bytes()?, decoder.bytes()?)))?;
+        Some(Report {
+            definitions: if definitions.is_empty() { own.clone() } else { Definitions::decode(definitions)? },
+            refusal: (!refusal.is_empty()).then(|| ReplyError::Bytes(refusal.to_vec())),
+        })
+    }
+}
+
+pub type Outcomes<T> = BTreeMap<NodeId, Result<T, ShardError>>;
+
+/// Sends FT._SHARD to several nodes at once, and waits for their replies.
+pub fn ask_all<'a>(engine: &Engine, questions: impl Iterator<Item = (NodeId, Vec<&'a [u8]>)>) -> Outcomes<Vec<u8>> {
+    let pending: Vec<_> = questions.map(|(node, arguments)| (node, engine.ask_shard(node, &arguments))).collect();
+    let end_ms = clock::steady_ms() + REPLY_MS_MAX;
+    pending.into_iter().map(|(node, wait)| (node, wait(&|| clock::steady_ms() > end_ms))).collect()
+}
+
+/// Asks nodes for their definitions. Those that equal `own` are not transferred.
+pub fn fetch(engine: &Engine, nodes: impl IntoIterator<Item = NodeId>, own: &Definitions) -> Outcomes<Report> {
+    let digest = own.digest().to_le_bytes();
+    let replies = ask_all(engine, nodes.into_iter().map(|node| (node, vec![&b"DEFINITIONS"[..], &digest])));
+    let decode = |reply: Vec<u8>| Report::decode(&reply, own).ok_or(ShardError::Failed(DAMAGED_MESSAGE));
+    replies.into_iter().map(|(node, reply)| (node, reply.and_then(decode))).collect()
+}
+
+/// Returns the newest version of each name in `own` and in the reports.
+pub fn newest(own: &Definitions, reports: &Outcomes<Report>) -> Definitions {
+    let mut newest = own.clone();
+    reports.values().flatten().for_each(|report| newest.merge(&report.definitions));
+    newest
+}
+
+/// Sends each node that has reported the part of `definitions` that it lacks.
+pub fn update(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions) -> Outcomes<()> {
+    let lacking = reports.iter().filter_map(|(node, report)| {
+        let newer = definitions.newer_than(&report.as_ref().ok()?.definitions);
+        (!newer.is_empty()).then(|| (*node, newer.encode()))
+    });
+    let lacking: Vec<(NodeId, Vec<u8>)> = lacking.collect();
+    let mut replies = ask_all(engine, lacking.iter().map(|(node, newer)| (*node, vec![&b"MERGE"[..], newer])));
+    let outcome = |(node, report): (&NodeId, &Result<Report, ShardError>)| {
+        (*node, report.as_ref().map_err(Clone::clone).and_then(|_| replies.remove(node).transpose()).map(drop))
+    };
+    reports.iter().map(outcome).collect()
+}
+
+/// Lets the background thread look for work. Starts it at the first call.
+pub(super) fn wake(engine: &Arc<Engine>) {
+    let start = || {
+        let engine = Arc::downgrade(engine);
+        let started = std::thread::Builder::new().name("index-exchange".into()).spawn(move || run(&engine));
+        let warn = |error: &_| tracing::warn!("Other shards get the indexes only when a query needs them: {error}");
+        started.inspect_err(warn).ok().map(|handle| handle.thread().clone())
+    };
+    engine.indexes.shards.exchange_thread.get_or_init(start).iter().for_each(std::thread::Thread::unpark);
+}
+
+fn run(engine: &Weak<Engine>) {
+    let mut exchange = Exchange::default();
+    while let Some(engine) = engine.upgrade() {
+        exchange.step(&engine);
+        engine.indexes.shards.links.get().iter().for_each(|links| links.close_idle());
+        drop(engine);
+        std::thread::park_timeout(STEP);
+    }
+}
+
+#[derive(Default)]
+struct Exchange {
+    digest: u64,
+    /// The primaries that have all definitions with this digest.
+    informed: BTreeSet<NodeId>,
+    /// The primaries whose refusal is in the server log.
+    refusing: BTreeSet<NodeId>,
+    step_count: u64,
+}
+
+impl Exchange {
+    fn step(&mut self, engine: &Engine) {
+        let (Some(layout), catalog) = (engine.layout(), engine.catalog.current()) else { return };
+        let own = &catalog.indexes;
+        let is_source = layout.shards.contains_key(&layout.myself) && !own.is_empty();
+        let is_same = std::mem::replace(&mut self.digest, own.digest()) == self.digest;
+        self.informed.retain(|node| is_source && is_same && layout.shards.contains_key(node));
+        self.step_count += 1;
+        let is_check_due = self.step_count.is_multiple_of(STEPS_PER_CHECK);
+        if is_check_due && !self.informed.is_empty() {
+            let checked = self.informed.iter().nth(random::below(self.informed.len() as u64) as usize).copied();
+            self.informed.retain(|node| Some(*node) != checked);
+        }
+        let is_due = |node: &NodeId| !self.informed.contains(node) && (is_check_due || !self.refusing.contains(node));
+        let nodes = layout.shards.keys().copied().filter(|node| is_source && *node != layout.myself && is_due(node));
+        for (node, outcome) in update(engine, &fetch(engine, nodes, own), own) {
+            match outcome {
+                Ok(()) => {
+                    self.informed.insert(node);
+                    self.refusing.remove(&node);
+                }
+                Err(ShardError::Failed(error)) if self.refusing.insert(node) => {
+                    let reason = String::from_utf8_lossy(error.bytes());
+                    tracing::warn!("The node {} does not take the indexes: {reason}", node.as_str());
+                }
+                Err(ShardError::Failed(_) | ShardError::Unavailable(_)) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! How a node asks other shards about their indexes: with FT._SHARD on their client ports, as `masteruser`.
+//! The bus has no login, and must stay free for heartbeats.
+
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
+
+use parking_lot::Mutex;
+
+use crate::cluster::coverage::Layout;
+use crate::cluster::ports::ClientAddress;
+use crate::cluster::{NodeId, Topology};
+use crate::engine::Engine;
+use crate::engine::pool::Pool;
+use crate::resp::{ReplyError, write_command};
+
+/// Limit for the commands that wait for other shards at the same time. Further ones wait for a thread.
+const COORDINATORS_MAX: usize = 64;
+
+#[derive(Clone, Debug)]
+pub enum ShardError {
+    /// A later attempt can succeed.
+    Unavailable(String),
+    Failed(ReplyError),
+}
+
+impl From<ShardError> for ReplyError {
+    fn from(error: ShardError) -> ReplyError {
+        match error {
+            ShardError::Unavailable(reason) => {
+                ReplyError::Text(format!("CLUSTERDOWN A shard does not answer. {reason}").into())
+            }
+            ShardError::Failed(error) => error,
+        }
+    }
+}
+
+pub const DAMAGED_MESSAGE: ReplyError =
+    ReplyError::new("ERR a message about indexes is damaged, or needs a newer Cairn");
+
+/// Waits for a reply, which is a string. Gives up if its argument returns true.
+pub type PendingReply<'a> = Box<dyn FnOnce(&dyn Fn() -> bool) -> Result<Vec<u8>, ShardError> + 'a>;
+
+/// The connections to the client ports of other nodes.
+pub trait ShardLinks: Send + Sync {
+    /// Sends a command. It must do no harm if the command arrives twice.
+    fn send<'a>(&'a self, engine: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a>;
+
+    /// Closes the connections that were not used for some time.
+    fn close_idle(&self);
+}
+
+pub struct Shards {
+    /// Set once, at the start of cluster mode.
+    pub links: OnceLock<Box<dyn ShardLinks>>,
+    /// For commands that wait for other shards. If they used the pool of the engine, two nodes could wait for each other.
+    pub coordinators: Pool,
+    /// The layout of the last topology that a command has needed.
+    layout: Mutex<Option<(Arc<Topology>, Arc<Layout>)>>,
+    /// See [`super::exchange`].
+    pub(super) exchange_thread: OnceLock<Option<Thread>>,
+}
+
+impl Default for Shards {
+    fn default() -> Shards {
+        let (links, layout, exchange_thread) = Default::default();
+        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), layout, exchange_thread }
+    }
+}
+
+impl Engine {
+    /// Returns `None` if cluster mode is off. Two calls return the same `Arc` only if the topology has not changed.
+    pub fn layout(&self) -> Option<Arc<Layout>> {
+        let (topology, mut cached) = (self.cluster.topology()?, self.indexes.shards.layout.lock());
+        cached.take_if(|(old, _)| !Arc::ptr_eq(old, &topology));
+        Some(cached.get_or_insert_with(|| (topology.clone(), Arc::new(topology.layout()))).1.clone())
+    }
+
+    /// Sends FT._SHARD with these arguments to a node.
+    pub fn ask_shard(&self, node: NodeId, arguments: &[&[u8]]) -> PendingReply<'_> {
+        let topology = self.cluster.topology();
+        let Some((links, node)) = self.indexes.shards.links.get().zip(topology.as_ref().and_then(|it| it.node(node)))
+        else {
+            return Box::new(move |_| Err(ShardError::Unavailable(format!("The node {} is unknown", node.as_str()))));
+        };
+        let mut command = Vec::new();
+        write_command(&mut command, &[&[&b"FT._SHARD"[..]], arguments].concat());
+        links.send(self, &node.peer_address, command)
+    }
+}

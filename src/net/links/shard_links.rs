@@ -1,0 +1,140 @@
+//! Blocking connections for the questions about indexes. Each carries one command at a time, and is then kept for reuse.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::peer;
+use crate::base::clock;
+use crate::base::number::parse_u64;
+use crate::cluster::node::NodeAddress;
+use crate::cluster::ports::ClientAddress;
+use crate::engine::Engine;
+use crate::engine::search::shards::{PendingReply, ShardError, ShardLinks};
+use crate::resp::ReplyError;
+use crate::tls::BlockingStream;
+
+/// Limit for connecting, for the login, and for each write.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A waiting thread checks this often if it must give up.
+const POLL: Duration = Duration::from_millis(50);
+const IDLE_MS_MAX: u64 = 30_000;
+/// Limit for the first line of a reply.
+const LINE_BYTES_MAX: usize = 4096;
+/// Errors that depend on the present state of the node.
+const TEMPORARY_CODES: [&str; 7] =
+    ["LOADING", "BUSY", "CLUSTERDOWN", "READONLY", "MASTERDOWN", "TRYAGAIN", "UNBLOCKED"];
+const LOGIN_CODES: [&str; 3] = ["NOAUTH", "NOPERM", "DENIED"];
+
+struct IdleLink {
+    address: NodeAddress,
+    socket: BlockingStream,
+    since_ms: u64,
+}
+
+#[derive(Default)]
+pub struct PooledLinks(Mutex<Vec<IdleLink>>);
+
+impl ShardLinks for PooledLinks {
+    fn send<'a>(&'a self, engine: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a> {
+        let port = address.ports.port(engine.config.load().tls_replication);
+        let address = NodeAddress { ip: address.ip.clone(), port, other_port: 0, bus_port: 0 };
+        let reused = self.take(&address).and_then(|mut socket| socket.write_all(&command).ok().map(|()| socket));
+        let is_reused = reused.is_some();
+        let sent = reused.map_or_else(|| send_on_new_link(engine, &address, &command), Ok);
+        Box::new(move |must_stop| {
+            let receive = |mut socket: BlockingStream| read_reply(&mut socket, must_stop).map(|reply| (socket, reply));
+            let received = match sent.and_then(receive) {
+                // The node may have closed the connection while it was idle.
+                Err(error) if is_reused && error.kind() != ErrorKind::TimedOut => {
+                    send_on_new_link(engine, &address, &command).and_then(receive)
+                }
+                received => received,
+            };
+            let (socket, reply) = received.map_err(|error| link_error(&address, &error))?;
+            // After an error, the next command logs in again, perhaps with a new password.
+            let reply = reply.map_err(|error| reply_error(&address, error))?;
+            self.0.lock().push(IdleLink { address, socket, since_ms: clock::steady_ms() });
+            Ok(reply)
+        })
+    }
+
+    fn close_idle(&self) {
+        self.0.lock().retain(|link| clock::steady_ms() < link.since_ms + IDLE_MS_MAX);
+    }
+}
+
+impl PooledLinks {
+    /// Takes the newest link, so that needless ones become idle.
+    fn take(&self, address: &NodeAddress) -> Option<BlockingStream> {
+        let mut links = self.0.lock();
+        links.iter().rposition(|link| link.address == *address).map(|at| links.remove(at).socket)
+    }
+}
+
+fn send_on_new_link(engine: &Engine, address: &NodeAddress, command: &[u8]) -> io::Result<BlockingStream> {
+    let mut socket = peer::log_in(engine, address, TIMEOUT)?.into_inner();
+    socket.socket.set_read_timeout(Some(POLL))?;
+    socket.socket.set_write_timeout(Some(TIMEOUT))?;
+    socket.write_all(command).map(|()| socket)
+}
+
+/// Reads a string or an error.
+fn read_reply(socket: &mut BlockingStream, must_stop: &dyn Fn() -> bool) -> io::Result<Result<Vec<u8>, ReplyError>> {
+    let (mut input, mut buffer) = (Vec::new(), [0; 16 << 10]);
+    loop {
+        match socket.read(&mut buffer) {
+            Ok(0) => return Err(io::Error::other("It has closed the connection")),
+            Ok(length) => input.extend_from_slice(&buffer[..length]),
+            Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return Err(error),
+            Err(_) if must_stop() => return Err(io::Error::new(ErrorKind::TimedOut, "It has not replied in time")),
+            Err(_) => continue,
+        }
+        let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
+            if input.len() < LINE_BYTES_MAX {
+                continue;
+            }
+            return Err(io::Error::other("Its reply is invalid"));
+        };
+        let line = input[..end].trim_ascii_end();
+        if let Some(error) = line.strip_prefix(b"-") {
+            return Ok(Err(ReplyError::Bytes(error.to_vec())));
+        }
+        let length =
+            line.strip_prefix(b"$").and_then(parse_u64).ok_or_else(|| io::Error::other("Its reply is invalid"))?;
+        if (input.len() - end - 1) as u64 >= length.saturating_add(2) {
+            input.drain(..=end);
+            input.truncate(length as usize);
+            return Ok(Ok(input));
+        }
+    }
+}
+
+fn refusal(NodeAddress { ip, port, .. }: &NodeAddress, reason: &str) -> ShardError {
+    let text = format!(
+        "ERR indexes need the command FT._SHARD on {ip}:{port}. Each primary must be a Cairn with indexes, and must allow \
+         masteruser this command and all keys. {reason}"
+    );
+    ShardError::Failed(ReplyError::Text(text.into()))
+}
+
+fn link_error(address: &NodeAddress, error: &io::Error) -> ShardError {
+    match error.kind() {
+        ErrorKind::PermissionDenied => refusal(address, &error.to_string()),
+        _ => ShardError::Unavailable(format!("{}:{}: {error}", address.ip, address.port)),
+    }
+}
+
+fn reply_error(address: &NodeAddress, error: ReplyError) -> ShardError {
+    let text = String::from_utf8_lossy(error.bytes());
+    if TEMPORARY_CODES.contains(&error.code()) {
+        ShardError::Unavailable(format!("{}:{}: {text}", address.ip, address.port))
+    } else if LOGIN_CODES.contains(&error.code()) {
+        refusal(address, &format!("It has replied: {text}"))
+    } else if text.starts_with("ERR unknown command") {
+        refusal(address, "It does not know this command")
+    } else {
+        ShardError::Failed(error)
+    }
+}

@@ -1,0 +1,182 @@
+//! Indexes in a cluster: any node answers for all shards, and the definitions reach all nodes.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use crate::atomic_moves::{begin_move, wait_for_end};
+use crate::support::{
+    Client, Node, Protocol, Reply, SILENT_TIMEOUT, Server, SetOnDrop, check, run_on_owner, start_cluster,
+    start_cluster_with, wait_until, wait_within,
+};
+use crate::tool::{Directory, cairn};
+
+const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC color TAG name TEXT => +OK";
+
+fn writes(count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(|n| format!("HSET d:{n} n {n} color {} name item{n:03}", ["red", "blue", "green"][n % 3]))
+}
+
+fn fill(nodes: &[Node], count: usize) {
+    let mut clients: Vec<Client> = nodes.iter().map(|node| node.server.client()).collect();
+    writes(count).for_each(|line| assert!(clients.iter_mut().any(|client| !client.run(&line).is_error())));
+}
+
+fn wait_for_indexes(node: &Node, names: &[&str]) {
+    wait_until("the node has the definitions", || {
+        node.run("FT._LIST").items().iter().map(Reply::text).eq(names.to_vec())
+    });
+}
+
+#[test]
+fn any_node_has_the_replies_of_a_single_server() {
+    let (nodes, single) = (start_cluster("cccc", 3), Server::start());
+    check(&mut nodes[1].server.client(), &format!("{CREATE}\nFT.ALIASADD a i => +OK"));
+    check(&mut nodes[2].server.client(), "FT.CREATE i SCHEMA other TAG => contains \"already exists\"");
+    check(&mut single.client(), &format!("{CREATE}\nFT.ALIASADD a i\n{}", writes(60).collect::<Vec<_>>().join("\n")));
+    fill(&nodes, 60);
+    for server in nodes.iter().map(|node| &node.server).chain([&single]) {
+        check(&mut server.client(), "ACL SETUSER few on nopass +@all ~d:1* %W~d:2*");
+    }
+    for (node, protocol, user) in
+        [(0, Protocol::Resp2, "default"), (2, Protocol::Resp3, "few"), (3, Protocol::Resp3, "default")]
+    {
+        let mut clients = [single.client(), nodes[node].server.client()];
+        for client in &mut clients {
+            client.hello(protocol);
+            check(client, &format!("AUTH {user} any => +OK"));
+        }
+        for line in [
+            "FT.SEARCH a @color:{red} SORTBY n DESC LIMIT 3 5 WITHSORTKEYS",
+            "FT.SEARCH i * SORTBY name LIMIT 1 4 RETURN 1 n",
+            "FT.SEARCH i item01* LIMIT 0 0",
+            "FT.SEARCH i @n:[",
+            "FT.SEARCH none *",
+            "FT.AGGREGATE i * GROUPBY 1 @color REDUCE AVG 1 @n REDUCE TOLIST 1 @name SORTBY 1 @color",
+            "FT.AGGREGATE i * LOAD * FILTER @n>11 SORTBY 2 @n DESC LIMIT 2 3",
+            "FT.TAGVALS i color",
+            "FT._LIST",
+        ] {
+            let [expected, found] = clients.each_mut().map(|client| client.run(line));
+            assert_eq!(found, expected, "{line} on node {node}");
+        }
+    }
+    assert_eq!(nodes[3].run("FT.INFO a").field("num_docs"), &Reply::Integer(60));
+    // The first shard owns the slot of {bar}.
+    let conversation = r#"
+        FT.CREATE one PREFIX 1 {bar} SCHEMA n NUMERIC
+        HSET {bar}1 n 1
+        EVAL "return redis.call('FT.SEARCH', 'one', '*', 'NOCONTENT')" 0 => [:1 "{bar}1"]
+        EVAL "return redis.call('FT.SEARCH', 'i', '*')" 0                => contains "needs other shards"
+        WAIT 1 0                                                         => :1
+        CONFIG RESETSTAT
+    "#;
+    check(&mut nodes[0].server.client(), conversation);
+    nodes[3].server.client().wait_for("DBSIZE", &nodes[0].run("DBSIZE"));
+    check(&mut nodes[3].server.client(), "READONLY\nFT.SEARCH one * NOCONTENT => [:1 \"{bar}1\"]");
+    assert!(!nodes[0].run("INFO commandstats").text().contains("ft._shard|query"));
+
+    let directory = Directory::new();
+    cairn(&["backup", &directory.text("backup"), "--server", &nodes[0].address()]).expect(0, "61 keys");
+    check(&mut nodes[2].server.client(), "FT.DROPINDEX a DD => +OK\nDBSIZE => :0\nFT._LIST => [+one]");
+    check(&mut nodes[1].server.client(), "DBSIZE => :0\nFLUSHALL");
+    nodes.iter().for_each(|node| wait_for_indexes(node, &[]));
+    cairn(&["restore", &directory.text("backup"), "--server", &nodes[0].address(), "--replace"]).expect(0, "61 keys");
+    check(&mut nodes[1].server.client(), "FT.SEARCH a * LIMIT 0 0 => [:60]");
+}
+
+#[test]
+fn a_node_that_was_away_gets_the_changes() {
+    let mut nodes = start_cluster("ccc", 3);
+    check(&mut nodes[0].server.client(), "FT.CREATE gone SCHEMA a TAG => +OK");
+    fill(&nodes, 30);
+    nodes[2].server.kill();
+    check(&mut nodes[0].server.client(), &format!("FT.DROPINDEX gone => +OK\n{CREATE}"));
+    check(&mut nodes[1].server.client(), "FT.SEARCH i * TIMEOUT 50 => contains \"CLUSTERDOWN\"");
+    nodes[1].server.kill();
+    check(&mut nodes[0].server.client(), "FT.CREATE minority SCHEMA a TAG => contains \"CLUSTERDOWN\"");
+    nodes[1..].iter_mut().for_each(Node::restart);
+    nodes.iter().for_each(|node| wait_for_indexes(node, &["i"]));
+    nodes[2].server.client().wait_for("FT.SEARCH i * LIMIT 0 0", &Reply::Array(vec![Reply::Integer(30)]));
+}
+
+#[test]
+fn nodes_log_in_to_each_other() {
+    let nodes = start_cluster_with("cc", 2, &["--masteruser", "peer", "--masterauth", "secret"]);
+    let mut client = nodes[0].server.client();
+    for (rules, error) in [("off", "WRONGPASS"), ("on >secret ~*", "NOPERM"), ("+ft._shard resetkeys ~d:*", "NOPERM")] {
+        nodes.iter().for_each(|node| assert_eq!(node.run(&format!("ACL SETUSER peer {rules}")), Reply::ok()));
+        check(&mut client, &format!("FT.CREATE i SCHEMA a TAG => contains \"{error}\""));
+    }
+    nodes.iter().for_each(|node| assert_eq!(node.run("ACL SETUSER peer ~*"), Reply::ok()));
+    check(&mut client, "FT.CREATE i SCHEMA a TAG => +OK\nFT.SEARCH i * => [:0]\nFT.DROPINDEX i DD => +OK");
+}
+
+#[test]
+fn a_primary_without_indexes_prevents_a_new_one() {
+    let nodes = start_cluster("ccr", 3);
+    check(&mut nodes[0].server.client(), "FT.CREATE i SCHEMA a TAG => contains \"does not know\"\nFT._LIST => []");
+}
+
+/// Moves a slot key by key.
+fn migrate(nodes: &[Node], slot: i64, [source, target]: [&Node; 2]) {
+    assert_eq!(target.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id())), Reply::ok());
+    assert_eq!(source.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id())), Reply::ok());
+    for key in source.run(&format!("CLUSTER GETKEYSINSLOT {slot} 1000")).items() {
+        let line = format!("MIGRATE 127.0.0.1 {} {} 0 20000", target.server.port(), key.text());
+        assert_eq!(source.run(&line), Reply::ok());
+    }
+    for node in [target, source].into_iter().chain(nodes.iter().filter(|node| node.is_primary())) {
+        node.run(&format!("CLUSTER SETSLOT {slot} NODE {}", target.id()));
+    }
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn each_count_is_exact_or_an_error_under_writes_moves_and_kills() {
+    const COUNT: usize = 900;
+    let mut nodes = start_cluster_with("cccccc", 3, &["--cluster-node-timeout", "3000"]);
+    check(&mut nodes[0].server.client(), CREATE);
+    fill(&nodes, COUNT - 200);
+    (0..200).for_each(|n| _ = run_on_owner(&nodes, &format!("HSET d:{{bar}}{n} n {n} color red")).unwrap());
+    nodes[..3].iter().for_each(|node| check(&mut node.server.client(), "WAIT 1 0 => :1"));
+    let (is_done, exact_count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let ask = |mut client: Client, lines: &[&str]| {
+        for (round, line) in lines.iter().cycle().enumerate().take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            client.run(&format!("HSET d:{} name other{round}", round % 500));
+            let reply = client.run(line);
+            if !reply.is_error() {
+                assert_eq!(reply.items()[0], Reply::Integer(COUNT as i64), "{line}");
+                let is_whole = reply.items().len() == 1 || reply.items().len() == COUNT + 1;
+                assert!(is_whole, "{line}: {} items", reply.items().len());
+                exact_count.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    };
+    let wait_for_answers = || {
+        let before = exact_count.load(Ordering::Relaxed);
+        wait_within(SILENT_TIMEOUT, "queries succeed", || exact_count.load(Ordering::Relaxed) > before + 4);
+    };
+    std::thread::scope(|scope| {
+        let _stop = SetOnDrop(&is_done);
+        let clients = [nodes[1].server.client(), nodes[5].server.client()];
+        let lines: [&[&str]; 2] =
+            [&["FT.SEARCH i * LIMIT 0 0"], &["FT.AGGREGATE i * LOAD 1 color", "FT.SEARCH i * NOCONTENT LIMIT 0 1000"]];
+        clients.into_iter().zip(lines).for_each(|(client, lines)| _ = scope.spawn(move || ask(client, lines)));
+        for _ in 0..3 {
+            migrate(&nodes, 5061, [&nodes[0], &nodes[1]]);
+            wait_for_answers();
+            migrate(&nodes, 5061, [&nodes[1], &nodes[0]]);
+            wait_for_answers();
+            for [source, target] in [[0, 2], [2, 0]] {
+                assert_eq!(begin_move(&nodes[source], &nodes[target], "3000 5100"), Reply::ok());
+                assert_eq!(wait_for_end(&nodes[source]), "success");
+                wait_for_answers();
+            }
+        }
+        check(&mut nodes[0].server.client(), "SET {bar}mark 1\nWAIT 1 0 => :1");
+        nodes[0].server.kill();
+        wait_within(SILENT_TIMEOUT, "the replica takes over", || nodes[3].is_primary());
+        wait_for_answers();
+        nodes[0].restart();
+        wait_for_answers();
+    });
+}
