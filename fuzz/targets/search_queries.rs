@@ -10,8 +10,8 @@
 use std::sync::Arc;
 
 use cairn_search::{
-    AggregateError, Aggregation, Definition, Definitions, Dialect, Expression, Index, NamedDefinition, Order, Pipeline,
-    PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions, Snapshot, Step,
+    AggregateError, Aggregation, Definition, Definitions, Dialect, Expression, Index, Item, Marker, NamedDefinition,
+    Order, Pipeline, PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions, Snapshot, Step, Summary,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -61,11 +61,11 @@ fuzz_target!(|input: &[u8]| {
     }
     let definition = Arc::new(definition(first).or_else(|| definition(SCHEMA)).expect("the schema is valid"));
     let named =
-        NamedDefinition { name: text.to_vec(), aliases: [first.to_vec()].into(), definition: definition.clone() };
-    let mut stored = named.encode();
-    assert_eq!(NamedDefinition::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
+        NamedDefinition { aliases: [first.to_vec()].into(), ..NamedDefinition::new(text.to_vec(), definition.clone()) };
+    let mut stored = Item::Index(named).encode();
+    assert_eq!(Item::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
     stored.splice(input.len() % stored.len().., text.iter().copied());
-    let _ = NamedDefinition::decode(&stored);
+    let _ = Item::decode(&stored);
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
     let _ = (aggregate(&definition, &snapshots[0], text, values.last().unwrap_or(first)), Definitions::decode(input));
     for (dialect, order) in
@@ -73,7 +73,11 @@ fuzz_target!(|input: &[u8]| {
     {
         let options = QueryOptions { dialect, parameters: &[[b"p", first]], ..QueryOptions::default() };
         let Ok(query) = Query::parse(text, &definition, &options) else { continue };
-        let options = SearchOptions { order, count: 3, scorer: Some(Scorer::Bm25), filter: None, must_stop: &|| false };
+        let summary = Some(Summary { fragment_count: 2, context_words: values.len(), separator: b"|" });
+        let _ = Marker::new(&query, definition.language).mark(input, [b"<", b">"], summary, &|| false);
+        assert!(!query.explain(&definition).concat().contains(char::is_control));
+        let scorer = Some([Scorer::Bm25, Scorer::TfIdf, Scorer::DisMax][input.len() % 3]);
+        let options = SearchOptions { order, count: 3, scorer, filter: None, must_stop: &|| false };
         assert_eq!(snapshots[0].search(&query, &options), snapshots[1].search(&query, &options));
     }
 });

@@ -87,9 +87,13 @@ impl Topology {
 
     pub fn layout(&self) -> Layout {
         let id_of = |index: NodeIndex| self.nodes.get(usize::from(index)).map(|node| node.id);
-        let mut shards = BTreeMap::<NodeId, SlotSet>::new();
-        for (slot, owner) in SlotId::all().filter_map(|slot| Some((slot, id_of(self.owners[slot.index()])?))) {
-            shards.entry(owner).or_default().insert(slot);
+        let (mut shards, mut slots) = (BTreeMap::<NodeId, SlotSet>::new(), SlotId::all());
+        for run in self.owners.chunk_by(|one, next| one == next) {
+            let of_run = slots.by_ref().take(run.len());
+            match id_of(run[0]) {
+                Some(owner) => shards.entry(owner).or_default().extend(of_run),
+                None => of_run.for_each(drop),
+            }
         }
         let myself = id_of(self.myself).expect("a node knows itself");
         let primary = self.my_primary.and_then(id_of).unwrap_or(myself);

@@ -1,6 +1,6 @@
 //! Changes the catalog for a command. The command must hold all slots, and must itself tell the replicas.
 
-use cairn_search::Definitions;
+use cairn_search::{Definitions, Dictionary, Item};
 
 use crate::base::{clock, random};
 use crate::engine::catalog::CatalogStore;
@@ -44,7 +44,7 @@ pub(super) fn merge_indexes(cx: &mut Cx<'_>, definitions: &Definitions) -> Comma
     let newer = definitions.newer_than(&old.indexes);
     if newer.is_empty() {
         return Ok(());
-    } else if newer.iter().next().is_some() {
+    } else if newer.items().next().is_some() {
         cx.engine().check_newer_write(Feature::Search, cx.session)?;
     }
     change_indexes(cx, |indexes| indexes.merge(&newer))?;
@@ -52,7 +52,7 @@ pub(super) fn merge_indexes(cx: &mut Cx<'_>, definitions: &Definitions) -> Comma
     Ok(())
 }
 
-/// Removes all indexes, before a flush. In a cluster, a primary with slots removes them on the other shards too.
+/// Removes all indexes and dictionaries, before a flush. In a cluster, a primary with slots removes them on the other shards too.
 pub(super) fn remove_all_indexes(cx: &mut Cx<'_>) -> CommandResult {
     let catalog = cx.engine().catalog.current();
     let (removals, layout) = (catalog.indexes.removals(), cx.engine().layout());
@@ -66,10 +66,10 @@ pub(super) fn remove_all_indexes(cx: &mut Cx<'_>) -> CommandResult {
     }
 }
 
-/// Sends the commands that create all indexes with their aliases.
+/// Sends the commands that create all indexes and dictionaries.
 pub(super) fn send_indexes_to_replicas(cx: &mut Cx<'_>) {
     let catalog = cx.engine().catalog.current();
-    if catalog.indexes.iter().next().is_some() {
+    if catalog.indexes.items().next().is_some() {
         send_to_replicas(cx, &catalog.indexes, &Definitions::default());
     }
 }
@@ -88,9 +88,15 @@ fn send_to_replicas(cx: &mut Cx<'_>, changed: &Definitions, old: &Definitions) {
         return send(&[b"FT._SHARD", b"MERGE", &changed.encode()]);
     }
     for (name, new) in changed.changes() {
-        if old.get(name).is_some() {
-            send(&[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
+        match old.item(name) {
+            Some(Item::Index(index)) => send(&[b"FT._DROPINDEXIFX", &index.name, b"_FORCEKEEPDOCS"]),
+            Some(Item::Dictionary(Dictionary { name, words })) => {
+                send(
+                    &[&b"FT.DICTDEL"[..], name].into_iter().chain(words.iter().map(Vec::as_slice)).collect::<Vec<_>>(),
+                );
+            }
+            None => {}
         }
-        new.into_iter().flat_map(|index| index.commands("FT._CREATEIFNX")).for_each(|it| send(&it));
+        new.into_iter().flat_map(|item| item.commands("FT._CREATEIFNX")).for_each(|command| send(&command));
     }
 }

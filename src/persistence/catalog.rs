@@ -27,7 +27,7 @@ pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Resul
 
 /// Loads a library or the definition of an index. Replaces an existing one with the same name.
 pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
-    if Definitions::is_item(item) {
+    if Definitions::is_stored_form(item) {
         engine.catalog.update(|catalog| load_index(catalog, item))
     } else {
         engine.catalog.insert(compile(engine, item)?, true)
@@ -38,7 +38,7 @@ pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
 pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String> {
     let mut catalog = Catalog::default();
     for item in items {
-        if Definitions::is_item(item) {
+        if Definitions::is_stored_form(item) {
             load_index(&mut catalog, item)?
         } else {
             catalog.insert(compile(engine, item)?)?

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use cairn_search::NamedDefinition;
+use cairn_search::{Definitions, Item};
 
 use super::indexes;
 use crate::base::key_slot::SlotId;
@@ -92,7 +92,7 @@ pub enum RdbEvent<'a> {
         module: String,
         key: Option<&'a [u8]>,
     },
-    /// The code of a function library, or an encoded [`NamedDefinition`].
+    /// The code of a function library, or one of the [`Definitions::stored_forms`].
     CatalogItem(&'a [u8]),
     /// The file is complete and its checksum is correct.
     End,
@@ -108,7 +108,7 @@ pub struct RdbReader<R> {
     name: Vec<u8>,
     aux: Vec<u8>,
     /// The indexes that were read, but not yet returned.
-    indexes: std::vec::IntoIter<NamedDefinition>,
+    indexes: std::vec::IntoIter<Item>,
     attributes: KeyAttributes,
     value: ValueBuffer,
 }
@@ -216,7 +216,9 @@ impl<R: Read> RdbReader<R> {
                 opcode::AUX => {
                     source.read_string(&mut self.name)?;
                     source.read_string(&mut self.aux)?;
-                    if self.name != ACTIVE_TIMES {
+                    if self.name == indexes::VERSIONS_FIELD && Definitions::is_stored_form(&self.aux) {
+                        return Ok(RdbEvent::CatalogItem(&self.aux));
+                    } else if self.name != ACTIVE_TIMES {
                         return Ok(RdbEvent::Aux { name: &self.name, value: &self.aux });
                     }
                     self.value.active_times = ActiveTimes::Found(std::mem::take(&mut self.aux));

@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 
-use cairn_search::{Definitions, NamedDefinition};
+use cairn_search::Definitions;
 
 use super::checksum_writer::ChecksumWriter;
 use super::indexes;
@@ -71,19 +71,21 @@ impl<W: Write> RdbWriter<W> {
         self.encoder.write_string(value)
     }
 
-    /// Writes the code of function libraries, and encoded [`NamedDefinition`]s. They must come before the first database.
-    /// The format has no place for the versions of indexes.
+    /// Writes the code of function libraries, and the [`Definitions::stored_forms`]. They must come before the first database.
+    /// The versions of indexes become an AUX field, which Redis ignores.
     pub fn write_catalog<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> io::Result<()> {
         let mut definitions = Vec::new();
         for entry in entries {
-            if let Some(definition) = NamedDefinition::decode(entry) {
+            if let Some(definition) = cairn_search::Item::decode(entry) {
                 definitions.push(definition);
-            } else if !Definitions::is_item(entry) {
+            } else if Definitions::is_stored_form(entry) {
+                self.write_aux(indexes::VERSIONS_FIELD, entry)?;
+            } else {
                 self.encoder.write_byte(opcode::FUNCTION)?;
                 self.encoder.write_string(entry)?;
             }
         }
-        if definitions.is_empty() { Ok(()) } else { indexes::write(&mut self.encoder, &definitions) }
+        indexes::write(&mut self.encoder, &definitions)
     }
 
     /// Starts a database. The following keys belong to it.

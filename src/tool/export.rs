@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_search::{Definitions, NamedDefinition};
+use cairn_search::{Definitions, Item};
 
 use super::ToolStatus;
 use super::progress::progress_bar;
@@ -79,10 +79,10 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let (mut libraries, mut unfit, lua) = (Vec::new(), Vec::new(), LuaEngine::new(false));
     for code in offline_log.functions.iter().flatten() {
         match arguments.peer {
-            Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(index) = NamedDefinition::decode(code) => {
-                unfit.push(format!("the index \"{}\" needs RediSearch", index.name.escape_ascii()));
+            Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(item) = Item::decode(code) => {
+                unfit.push(format!("{} needs RediSearch", item.name()));
             }
-            _ if Definitions::is_item(code) => libraries.push(code.as_slice()),
+            _ if Definitions::is_stored_form(code) => libraries.push(code.as_slice()),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
             {

@@ -19,10 +19,14 @@ FT.CREATE h PREFIX 2 d: e: PAYLOAD_FIELD p SCORE_FIELD sc NOHL STOPWORDS 1 red S
 FT.ALTER h SCHEMA ADD l GEO body TEXT INDEXEMPTY
 FT.CREATE j ON JSON FILTER @n>0 LANGUAGE german SCORE 0.5 NOFREQS SCHEMA $.n AS n NUMERIC $.t[*] AS t TAG \
   $.s AS s TEXT SORTABLE
+FT.CREATE m PREFIX 1 d: SCHEMA t TEXT WEIGHT 2 body TEXT n NUMERIC
 FT.ALIASADD a j
 FT.ALIASADD b j
 FT.ALIASUPDATE a h
 FT.ALIASDEL b
+FT.SYNUPDATE h pets Dogs hounds
+FT.DICTADD extra Hallo jello gone
+FT.DICTDEL extra gone
 HSET d:1 t 'Hello World' other x n 1.50 g A;b p pay sc 0.25 l 1,2 body 'running dogs'
 HSET d:2 t 'hello red' n 7 g B u zed
 HSET e:3 t Zed n -3
@@ -45,6 +49,8 @@ h * INKEYS 2 d:2 none WITHSCORES SCORER DOCSCORE
 h '@n:[$a $b]' PARAMS 4 a 0 b 2 DIALECT 2 RETURN 1 nope
 h hello INFIELDS 1 body
 h * LIMIT 0 0
+h hounds NOCONTENT
+m 'hello run' HIGHLIGHT TAGS [ ] RETURN 2 t body
 h * LIMIT 5 5
 j haus
 j @t:{b} SORTBY s
@@ -61,6 +67,10 @@ h * GROUPBY 0 REDUCE AVG 1 @n REDUCE STDDEV 1 @n REDUCE MIN 1 n REDUCE MAX 1 n R
 h * GROUPBY 0 REDUCE COUNT_DISTINCT 1 @u REDUCE FIRST_VALUE 4 @t BY @n DESC REDUCE TOLIST 1 @u
 h * APPLY "split(@t, ' ')" AS word GROUPBY 1 @word REDUCE COUNT 0 AS c FILTER @c>1 SORTBY 1 @word
 h hello SCORER DOCSCORE ADDSCORES SORTBY 1 @__score
+m 'hello dogs' SCORER TFIDF ADDSCORES SORTBY 1 @n
+m 'hello @n:[0 9]' SCORER TFIDF.DOCNORM ADDSCORES SORTBY 1 @n
+m hello|dogs SCORER BM25 ADDSCORES SORTBY 1 @n
+m hello|dogs SCORER DISMAX ADDSCORES SORTBY 1 @n
 h * SORTBY 1 @n WITHCURSOR COUNT 9
 h nothing GROUPBY 0 REDUCE COUNT 0
 j * LOAD 6 n t $.o $.b $.z $.none SORTBY 1 @n
@@ -77,7 +87,7 @@ def fill(client):
 def replies(server):
     """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
     found = {}
-    for name in "hj":
+    for name in "hjm":
         wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
     for protocol in (2, 3):
         client = Client(server.port, protocol)
@@ -88,6 +98,8 @@ def replies(server):
         for name in "hj":
             info = client.raw("FT.INFO", name)
             found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]
+    for command in (("FT.SYNDUMP", "h"), ("FT.DICTDUMP", "extra")):
+        found[command] = sorted(server.client.raw(*command).split())
     found["list"] = sorted(server.client.raw("FT._LIST").split())
     return found
 
@@ -131,6 +143,7 @@ def move(what, start_source, start_target):
         if "Cairn to" in what:
             flush_other_database(source)
             assert_same(f"{what}: flush of another database", expected, early)
+        source.client("FT.DROPINDEX", "m")
         source.client("FT.DROPINDEX", "h", "DD")
         assert source.client("WAIT", 2, 0) == b"2"
         assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")

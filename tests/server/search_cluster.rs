@@ -10,6 +10,7 @@ use crate::support::{
 use crate::tool::{Directory, cairn};
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC color TAG name TEXT => +OK";
+const WORDS: &str = "FT.SYNUPDATE i g item012 dozen => +OK\nFT.DICTADD extra item01x => :1";
 
 fn writes(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|n| format!("HSET d:{n} n {n} color {} name item{n:03}", ["red", "blue", "green"][n % 3]))
@@ -29,9 +30,12 @@ fn wait_for_indexes(node: &Node, names: &[&str]) {
 #[test]
 fn any_node_has_the_replies_of_a_single_server() {
     let (nodes, single) = (start_cluster("cccc", 3), Server::start());
-    check(&mut nodes[1].server.client(), &format!("{CREATE}\nFT.ALIASADD a i => +OK"));
+    check(&mut nodes[1].server.client(), &format!("{CREATE}\nFT.ALIASADD a i => +OK\n{WORDS}"));
     check(&mut nodes[2].server.client(), "FT.CREATE i SCHEMA other TAG => contains \"already exists\"");
-    check(&mut single.client(), &format!("{CREATE}\nFT.ALIASADD a i\n{}", writes(60).collect::<Vec<_>>().join("\n")));
+    check(
+        &mut single.client(),
+        &format!("{CREATE}\nFT.ALIASADD a i\n{WORDS}\n{}", writes(60).collect::<Vec<_>>().join("\n")),
+    );
     fill(&nodes, 60);
     for server in nodes.iter().map(|node| &node.server).chain([&single]) {
         check(&mut server.client(), "ACL SETUSER few on nopass +@all ~d:1* %W~d:2*");
@@ -53,6 +57,8 @@ fn any_node_has_the_replies_of_a_single_server() {
             "FT.AGGREGATE i * GROUPBY 1 @color REDUCE AVG 1 @n REDUCE TOLIST 1 @name SORTBY 1 @color",
             "FT.AGGREGATE i * LOAD * FILTER @n>11 SORTBY 2 @n DESC LIMIT 2 3",
             "FT.TAGVALS i color",
+            "FT.SEARCH i dozen HIGHLIGHT",
+            "FT.SPELLCHECK i item01 TERMS INCLUDE extra",
             "FT._LIST",
         ] {
             let [expected, found] = clients.each_mut().map(|client| client.run(line));
@@ -80,20 +86,26 @@ fn any_node_has_the_replies_of_a_single_server() {
     check(&mut nodes[1].server.client(), "DBSIZE => :0\nFLUSHALL");
     nodes.iter().for_each(|node| wait_for_indexes(node, &[]));
     cairn(&["restore", &directory.text("backup"), "--server", &nodes[0].address(), "--replace"]).expect(0, "61 keys");
-    check(&mut nodes[1].server.client(), "FT.SEARCH a * LIMIT 0 0 => [:60]");
+    check(
+        &mut nodes[1].server.client(),
+        "FT.SEARCH a * LIMIT 0 0 => [:60]\nFT.SEARCH a dozen LIMIT 0 0 => [:1]\nFT.DICTDEL extra item01x => :1",
+    );
 }
 
 #[test]
 fn a_node_that_was_away_gets_the_changes() {
-    let mut nodes = start_cluster("ccc", 3);
+    // Snapshots alone must keep the versions of the definitions.
+    let mut nodes = start_cluster_with("ccc", 3, &["--appendonly", "no"]);
     check(&mut nodes[0].server.client(), "FT.CREATE gone SCHEMA a TAG => +OK");
     fill(&nodes, 30);
+    check(&mut nodes[2].server.client(), "SAVE");
     nodes[2].server.kill();
     check(&mut nodes[0].server.client(), &format!("FT.DROPINDEX gone => +OK\n{CREATE}"));
-    check(&mut nodes[1].server.client(), "FT.SEARCH i * TIMEOUT 50 => contains \"CLUSTERDOWN\"");
+    check(&mut nodes[1].server.client(), "FT.SEARCH i * TIMEOUT 50 => contains \"CLUSTERDOWN\"\nSAVE");
     nodes[1].server.kill();
-    check(&mut nodes[0].server.client(), "FT.CREATE minority SCHEMA a TAG => contains \"CLUSTERDOWN\"");
-    nodes[1..].iter_mut().for_each(Node::restart);
+    check(&mut nodes[0].server.client(), "FT.CREATE minority SCHEMA a TAG => contains \"CLUSTERDOWN\"\nSAVE");
+    nodes[0].server.kill();
+    nodes.iter_mut().for_each(Node::restart);
     nodes.iter().for_each(|node| wait_for_indexes(node, &["i"]));
     nodes[2].server.client().wait_for("FT.SEARCH i * LIMIT 0 0", &Reply::Array(vec![Reply::Integer(30)]));
 }

@@ -15,6 +15,7 @@ mod error;
 mod expression;
 mod geo;
 mod index;
+mod marking;
 mod meter;
 mod number;
 mod query;
@@ -26,14 +27,15 @@ mod wire;
 
 pub use aggregate::{Aggregation, Cell, Loader, Pipeline, PipelineOptions, Source, Step, Table};
 pub use definition::{
-    Change, Definition, Definitions, Field, FieldKind, KeyType, NamedDefinition, Sorting, TagOptions, TextOptions,
-    Version,
+    Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition, Sorting,
+    Synonyms, TagOptions, TextOptions, Version,
 };
 pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics};
+pub use marking::{Marker, Summary};
 pub use number::parse_number;
-pub use query::{Dialect, Query, QueryOptions};
+pub use query::{Dialect, Query, QueryOptions, Word};
 pub use row::Row;
 pub use search::{Hit, Hits, Match, Matches, Order, Scorer, SearchOptions, SortValue};
 pub use text::Language;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_search::{Definition, Definitions, NamedDefinition};
+use cairn_search::{Definition, Definitions, Item, ItemName, NamedDefinition};
 use support::{Random, arguments};
 
 #[allow(dead_code)]
@@ -13,7 +13,7 @@ const NAME_COUNT: usize = 3;
 
 /// A command that changes one name. It reads a majority, and then writes to the nodes that it has read.
 struct Command {
-    name: Vec<u8>,
+    name: ItemName,
     nodes: Vec<usize>,
     step: usize,
     known: Definitions,
@@ -22,9 +22,10 @@ struct Command {
 }
 
 /// The result of the command with this number. Each third one removes the index.
-fn result_of(number: usize, name: &[u8]) -> Option<NamedDefinition> {
+fn result_of(number: usize, name: &ItemName) -> Option<Item> {
+    let ItemName::Index(name) = name else { unreachable!() };
     let definition = Arc::new(Definition::parse(arguments(&format!("SCHEMA f{number} TAG"))).unwrap());
-    (!number.is_multiple_of(3)).then(|| NamedDefinition { name: name.to_vec(), aliases: [].into(), definition })
+    (!number.is_multiple_of(3)).then(|| Item::Index(NamedDefinition::new(name.clone(), definition)))
 }
 
 fn send(from: &Definitions, to: &mut Definitions) {
@@ -41,7 +42,7 @@ fn simulate(random: &mut Random, has_skew: bool) {
         let (one, other) = (random.below(NODE_COUNT), random.below(NODE_COUNT));
         match random.below(12) {
             0 => {
-                let name = vec![random.below(NAME_COUNT) as u8];
+                let name = ItemName::Index(vec![random.below(NAME_COUNT) as u8]);
                 let earlier = acknowledged.iter().copied().filter(|number| commands[*number].name == name).collect();
                 let nodes = (one..).take(3 + random.below(3)).map(|node| node % NODE_COUNT).collect();
                 commands.push(Command { name, nodes, step: 0, known: Definitions::default(), earlier });
@@ -82,7 +83,7 @@ fn simulate(random: &mut Random, has_skew: bool) {
         assert!(earlier.iter().all(|earlier| version_of(*earlier) < version_of(number)));
         assert!(nodes[0].version(name) >= version_of(number));
         if nodes[0].version(name) == version_of(number) {
-            assert_eq!(nodes[0].get(name), result_of(number, name).as_ref());
+            assert_eq!(nodes[0].item(name), result_of(number, name).as_ref());
         }
     }
 }
@@ -95,7 +96,8 @@ fn all_nodes_agree_and_a_later_change_wins() {
 #[test]
 fn a_definition_without_a_version_loses_against_a_removal() {
     let (mut old, mut removed) = (Definitions::default(), Definitions::default());
-    old.apply([(b"i".to_vec(), result_of(1, b"i"))]);
+    let name = ItemName::Index(b"i".to_vec());
+    old.apply([(name.clone(), result_of(1, &name))]);
     send(&old, &mut removed);
     removed.merge(&removed.with_new_versions(removed.removals(), 0, 0));
     send(&old, &mut removed);
@@ -105,8 +107,10 @@ fn a_definition_without_a_version_loses_against_a_removal() {
 
 #[test]
 fn only_the_newest_removed_names_are_kept() {
-    let (mut all, names) = (Definitions::default(), (0..10_000_u32).map(|name| (name.to_le_bytes().to_vec(), None)));
-    all.merge(&all.with_new_versions(vec![(b"old".to_vec(), None)], 1, 1));
+    let (mut all, names) =
+        (Definitions::default(), (0..10_000_u32).map(|name| (ItemName::Index(name.to_le_bytes().to_vec()), None)));
+    let old = ItemName::Dictionary(b"old".to_vec());
+    all.merge(&all.with_new_versions(vec![(old.clone(), None)], 1, 1));
     all.merge(&all.with_new_versions(names.collect(), 2, 1));
-    assert_eq!((all.version(b"old"), all.changes().count()), (None, 10_000));
+    assert_eq!((all.version(&old), all.changes().count()), (None, 10_000));
 }

@@ -1,6 +1,6 @@
 //! The options and the reply of FT.AGGREGATE, and the handlers of FT.CURSOR.
 
-use cairn_search::{Aggregation, Definition, Hit, Pipeline, PipelineOptions, Scalar, Step, Table};
+use cairn_search::{Aggregation, Hit, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
 
 use super::call::{Call, user_name};
 use super::content::Document;
@@ -51,8 +51,8 @@ impl CursorOptions {
 
 impl<'a> AggregateRequest<'a> {
     /// `args` is the whole command.
-    pub fn parse(args: &'a [&'a [u8]], settings: Settings, definition: &Definition) -> Result<Self, ReplyError> {
-        let (mut selection, mut steps) = (Selection::new(args[2], settings), Vec::new());
+    pub fn parse(args: &'a [&'a [u8]], settings: Settings, index: &'a NamedDefinition) -> Result<Self, ReplyError> {
+        let (mut selection, mut steps) = (Selection::new(args[2], settings, index), Vec::new());
         let (mut arguments, mut adds_scores, mut cursor) =
             (Arguments { rest: &args[3..], option: String::new() }, false, None);
         loop {
@@ -69,7 +69,12 @@ impl<'a> AggregateRequest<'a> {
             }
         }
         let options = PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays() };
-        Ok(AggregateRequest { selection, pipeline: Pipeline::new(steps, definition, options)?, adds_scores, cursor })
+        Ok(AggregateRequest {
+            selection,
+            pipeline: Pipeline::new(steps, &index.definition, options)?,
+            adds_scores,
+            cursor,
+        })
     }
 
     /// Runs the first stage on the matches of a scan.

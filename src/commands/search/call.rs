@@ -2,13 +2,15 @@
 
 use std::cell::Cell;
 
+use cairn_search::NamedDefinition;
+
 use super::cluster::coordinate;
 use super::content::REPLY_BYTES_MAX;
 use super::matches::{self, Stop};
 use super::scan::{Scan, WORKER_BYTES_MAX};
 use super::selection::Settings;
 use super::task::{Kind, Task};
-use super::{find_live, require_indexed_keys};
+use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
 use crate::base::{clock, glob};
 use crate::engine::Engine;
@@ -36,28 +38,36 @@ pub fn tag_values(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     query(cx, args, Kind::TagValues)
 }
 
-fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
-    require_indexed_keys(cx)?;
-    let (call, engine) = (Call::new(cx, args), cx.engine());
-    if engine.cluster.is_enabled() {
-        let pool = &engine.indexes.shards.coordinators;
-        run_soon(cx, pool, args, move |runner, args, reply| coordinate(&call, kind, runner, args, reply))
-    } else {
-        run_soon(cx, &engine.pool, args, move |runner, args, reply| answer_alone(&call, kind, runner, args, reply))
-    }
+/// FT.SPELLCHECK index query [DISTANCE distance] [TERMS INCLUDE | EXCLUDE dictionary ...] [DIALECT dialect]
+pub fn spell_check(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    query(cx, args, Kind::SpellCheck)
 }
 
-fn answer_alone(
+fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
+    require_indexed_keys(cx)?;
+    let call = Call::new(cx, args);
+    run_soon(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
+}
+
+/// Writes the reply to a query. `args` is the whole command.
+pub(super) fn answer(
     call: &Call,
     kind: Kind,
     runner: &mut Runner<'_, '_>,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Stop> {
+    if runner.engine.cluster.is_enabled() {
+        return coordinate(call, kind, runner, args, reply);
+    }
     let deadline = Deadline::default();
-    loop {
-        let live = find_live(runner.engine, args[1])?;
-        let task = Task::parse(kind, args, call.settings, live.definition())?;
+    while !(runner.is_cancelled)() {
+        let catalog = runner.engine.catalog.current();
+        let index = catalog.indexes.find(args[1]).ok_or(NO_INDEX)?;
+        // After a change of the catalog, the old index is valid until the command has replaced it.
+        let live = runner.engine.indexes.find(&index.name).ok_or(NO_INDEX)?;
+        let index = &NamedDefinition { definition: live.definition().clone(), ..index.clone() };
+        let task = Task::parse(kind, args, call.settings, index)?;
         match Scan::run(call, runner, &live, task.selection(), &deadline, None, |scan, access| {
             task.answer(scan, access)
         }) {
@@ -65,6 +75,7 @@ fn answer_alone(
             outcome => return Ok(task.write(outcome?.0, call, (runner.engine, &live.name), reply)?),
         }
     }
+    Err(Stop::Interrupted)
 }
 
 /// The settings and permissions that a query gets from its client.
@@ -141,8 +152,23 @@ impl Deadline {
     }
 }
 
-/// Runs `work` on the worker. If it is interrupted there, runs it again in `pool`.
+/// Runs `work` on the worker. If it is interrupted there, runs it again in a pool where it may wait for other shards.
 pub(super) fn run_soon(
+    cx: &mut Cx<'_>,
+    args: &[&[u8]],
+    work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
+) -> CommandResult {
+    let engine = cx.engine();
+    run_soon_in(
+        cx,
+        if engine.cluster.is_enabled() { &engine.indexes.shards.coordinators } else { &engine.pool },
+        args,
+        work,
+    )
+}
+
+/// Like [`run_soon`], with this pool.
+pub(super) fn run_soon_in(
     cx: &mut Cx<'_>,
     pool: &Pool,
     args: &[&[u8]],

@@ -114,54 +114,53 @@ fn select<'a>(root: Value<'a>, path: &[u8]) -> Vec<Value<'a>> {
     values.map(|values| values.into_vec()).unwrap_or_default()
 }
 
+/// Gets a text field of the index with its value. Returns the value for the reply, or `None` to leave it unchanged.
+pub(super) type Mark<'m> = &'m mut dyn FnMut(&Field, &[u8]) -> Option<Vec<u8>>;
+
 /// Writes the map with the fields of a hit.
 pub(super) fn write_fields(
     reply: &mut ReplyWriter<'_>,
     document: Document<'_>,
-    definition: &Definition,
-    request: &Request<'_>,
+    (definition, request): (&Definition, &Request<'_>),
+    mut mark: Option<Mark<'_>>,
 ) {
-    let (start, mut count) = (reply.len(), 0);
-    let mut add = |reply: &mut ReplyWriter<'_>, name: &[u8], value: Option<&[u8]>| {
+    let (start, mut count, returns_arrays) = (reply.len(), 0, request.selection.returns_arrays());
+    let mut add = |reply: &mut ReplyWriter<'_>, source: &[u8], name: &[u8], value: Option<&[u8]>| {
+        let is_source =
+            |it: &&Field| matches!(it.kind, FieldKind::Text(_)) && (it.name == source || it.identifier == source);
+        let marked = mark.as_mut().and_then(|mark| mark(definition.fields.iter().find(is_source)?, value?));
         reply.bulk(name);
-        reply.bulk_or_null(value);
+        reply.bulk_or_null(marked.as_deref().or(value));
         count += 1;
     };
     match &request.content {
         Content::Nothing => {}
-        Content::Whole => add_whole(document, definition, request, &mut |name, value| add(reply, name, value)),
+        Content::Whole => {
+            // As in Redis, the field of SORTBY comes first.
+            let sort_name = request.sort.map(|sort| sort.field);
+            if let Some(field) = sort_name.and_then(|name| definition.find_field(name)).map(|at| &definition.fields[at])
+            {
+                let value = document.value_of_field(field, returns_arrays);
+                value.inspect(|value| add(reply, &field.name, &field.name, value.as_deref()));
+            }
+            document.for_each_field(definition, returns_arrays, |name, value| {
+                if sort_name != Some(name) || matches!(document, Document::Json(_)) {
+                    add(reply, name, name, Some(value));
+                }
+            });
+        }
         Content::Fields(fields) => {
-            for Returned { source: name, name: shown_name } in fields {
+            for Returned { source, name } in fields {
                 // A request can name a large value many times. The caller refuses this reply.
                 if reply.len() > REPLY_BYTES_MAX {
                     break;
                 }
-                let value = returned_value(document, definition, name, request.selection.returns_arrays());
-                value.inspect(|value| add(reply, shown_name, value.as_deref()));
+                let value = returned_value(document, definition, source, returns_arrays);
+                value.inspect(|value| add(reply, source, name, value.as_deref()));
             }
         }
     }
     reply.wrap_in_map(start, count);
-}
-
-/// As in Redis, the field of SORTBY comes first.
-fn add_whole(
-    document: Document<'_>,
-    definition: &Definition,
-    request: &Request<'_>,
-    add: &mut impl FnMut(&[u8], Option<&[u8]>),
-) {
-    let sort_name = request.sort.map(|sort| sort.field);
-    if let Some(field) = sort_name.and_then(|name| definition.find_field(name)).map(|at| &definition.fields[at]) {
-        document
-            .value_of_field(field, request.selection.returns_arrays())
-            .inspect(|value| add(&field.name, value.as_deref()));
-    }
-    document.for_each_field(definition, request.selection.returns_arrays(), |name, value| {
-        if sort_name != Some(name) || matches!(document, Document::Json(_)) {
-            add(name, Some(value));
-        }
-    });
 }
 
 /// The fields with the language, the score and the payload of a hash are left out of the reply.

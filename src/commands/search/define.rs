@@ -1,9 +1,10 @@
 //! Handlers that change the definitions of indexes. Each makes a [`Plan`] from the present definitions, and `run` carries
 //! it out. Without a cluster, replicas get commands that Redis Stack and Redis 8 both accept.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cairn_search::{Change, Definition, DefinitionError, Definitions, NamedDefinition};
+use cairn_search::{Change, Definition, DefinitionError, Definitions, Dictionary, Item, ItemName, NamedDefinition};
 
 use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
@@ -18,13 +19,15 @@ use crate::engine::propagation::effect::{Effect, del_effect_bytes};
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
-use crate::resp::ReplyError;
+use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree;
 use crate::types::features::Feature;
 
 /// Each write of a key tests the prefixes of all indexes, and each change of a definition saves all definitions.
 const INDEXES_MAX: usize = 10_000;
+/// Limit for the words of a dictionary, and for the synonyms of an index. Each change saves all of them.
+const WORDS_MAX: usize = 1_000_000;
 const NO_PERMISSION_FOR_KEY: ReplyError = ReplyError::new("NOPERM No permissions to access a key");
 
 /// What a command does if it has nothing to change, for example because the index already exists.
@@ -46,14 +49,32 @@ pub(super) struct Plan {
     pub purged: Option<Vec<u8>>,
     /// The command for the replicas of a single server.
     command: Vec<Vec<u8>>,
+    /// The reply, if it is a number.
+    count: Option<usize>,
 }
 
 impl Plan {
+    fn new(changes: Vec<Change>, name: &str, arguments: &[&[u8]]) -> Plan {
+        let command = [name.as_bytes()].iter().chain(arguments).map(|word| word.to_vec()).collect();
+        Plan { changes, purged: None, command, count: None }
+    }
+
+    /// Returns a plan without changes.
+    fn nothing(count: Option<usize>) -> Outcome {
+        Ok(Plan { count, ..Plan::new(Vec::new(), "", &[]) })
+    }
+
     /// Adds or replaces these indexes.
     fn store(indexes: impl IntoIterator<Item = NamedDefinition>, name: &str, arguments: &[&[u8]]) -> Outcome {
-        let changes = indexes.into_iter().map(|index| (index.name.clone(), Some(index))).collect();
-        let command = [name.as_bytes()].iter().chain(arguments).map(|word| word.to_vec()).collect();
-        Ok(Some(Plan { changes, purged: None, command }))
+        let changes = indexes.into_iter().map(Item::Index).map(|item| (item.name(), Some(item))).collect();
+        Ok(Plan::new(changes, name, arguments))
+    }
+
+    fn write_reply(&self, reply: &mut ReplyWriter<'_>) {
+        match self.count {
+            Some(count) => reply.unsigned(count as u64),
+            None => reply.ok(),
+        }
     }
 
     pub fn adds_definition(&self) -> bool {
@@ -61,8 +82,7 @@ impl Plan {
     }
 }
 
-/// `None` if there is nothing to change.
-type Outcome = Result<Option<Plan>, ReplyError>;
+type Outcome = Result<Plan, ReplyError>;
 
 /// What a plan needs to know about its command and its client.
 struct Planner {
@@ -85,7 +105,9 @@ fn run(
         return run_on_all_shards(cx, args, move |indexes, args| make_plan(&planner, indexes, args));
     }
     let catalog = engine.catalog.current();
-    if let Some(plan) = make_plan(&planner, &catalog.indexes, args)? {
+    let plan = make_plan(&planner, &catalog.indexes, args)?;
+    plan.write_reply(&mut cx.reply);
+    if !plan.changes.is_empty() {
         if plan.adds_definition() {
             engine.check_newer_write(Feature::Search, cx.session)?;
         }
@@ -102,7 +124,6 @@ fn run(
             cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
         }
     }
-    cx.reply.ok();
     Ok(())
 }
 
@@ -119,14 +140,13 @@ fn run_on_all_shards(
         change_on_all_shards(&engine, |indexes| {
             let plan = make_plan(indexes, args)?;
             // The other shards do not know the user, so it needs the permission for all keys that the index can have.
-            let purged = plan.as_ref().and_then(|plan| indexes.get(plan.purged.as_ref()?));
+            let purged = plan.purged.as_ref().and_then(|name| indexes.get(name));
             let is_denied = purged.zip(writable).is_some_and(|(index, writable)| {
                 !index.definition.prefixes.iter().all(|prefix| writable.contains_all_with(prefix, WRITE))
             });
+            plan.write_reply(reply);
             if is_denied { Err(NO_PERMISSION_FOR_KEY) } else { Ok(plan) }
-        })?;
-        reply.ok();
-        Ok(())
+        })
     });
     Ok(())
 }
@@ -186,9 +206,48 @@ pub fn alias_del_if_present(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     run(cx, args, IfDone::Succeed, Planner::remove_alias)
 }
 
+/// FT.SYNUPDATE index group [SKIPINITIALSCAN] word [word ...]
+pub fn synonyms_update(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Fail, Planner::add_synonyms)
+}
+
+/// FT.DICTADD dictionary word [word ...]
+pub fn dictionary_add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Succeed, |_, all, args| {
+        change_words(all, "FT.DICTADD", args, |words, it| words.insert(it.into()))
+    })
+}
+
+/// FT.DICTDEL dictionary word [word ...]
+pub fn dictionary_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Succeed, |_, all, args| change_words(all, "FT.DICTDEL", args, |words, it| words.remove(it)))
+}
+
+fn check_word_count(count: usize) -> CommandResult {
+    let error = || ReplyError::Text(format!("ERR the limit is {WORDS_MAX} words").into());
+    if count > WORDS_MAX { Err(error()) } else { Ok(()) }
+}
+
+/// Replies how often `change` returns true. A dictionary without words is removed.
+fn change_words(
+    all: &Definitions,
+    command: &str,
+    args: &[&[u8]],
+    change: fn(&mut BTreeSet<Vec<u8>>, &[u8]) -> bool,
+) -> Outcome {
+    let (name, mut words) =
+        (args[1].to_vec(), all.dictionary(args[1]).map(|old| old.words.clone()).unwrap_or_default());
+    let count @ 1.. = args[2..].iter().filter(|word| change(&mut words, word)).count() else {
+        return Plan::nothing(Some(0));
+    };
+    check_word_count(words.len())?;
+    let item = (!words.is_empty()).then(|| Item::Dictionary(Dictionary { name: name.clone(), words }));
+    Ok(Plan { count: Some(count), ..Plan::new(vec![(ItemName::Dictionary(name), item)], command, &args[1..]) })
+}
+
 impl Planner {
     fn done(&self, error: ReplyError) -> Outcome {
-        if self.if_done == IfDone::Fail { Err(error) } else { Ok(None) }
+        if self.if_done == IfDone::Fail { Err(error) } else { Plan::nothing(None) }
     }
 
     /// As in Redis, only a user who may read all keys with the prefixes of an index may change it.
@@ -209,8 +268,7 @@ impl Planner {
             return Err(ReplyError::Text(format!("ERR a server can have at most {INDEXES_MAX} indexes").into()));
         }
         let definition = Arc::new(Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect())?);
-        let index = NamedDefinition { name: args[1].to_vec(), aliases: [].into(), definition };
-        Plan::store([index], "FT._CREATEIFNX", &args[1..])
+        Plan::store([NamedDefinition::new(args[1].to_vec(), definition)], "FT._CREATEIFNX", &args[1..])
     }
 
     fn alter(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
@@ -242,8 +300,18 @@ impl Planner {
         };
         let Some(index) = indexes.find(args[1]) else { return self.done(NO_INDEX) };
         let name = self.permitted(index)?.name;
-        let command = vec![b"FT._DROPINDEXIFX".to_vec(), name.clone(), b"_FORCEKEEPDOCS".to_vec()];
-        Ok(Some(Plan { purged: (keys == Keys::Remove).then(|| name.clone()), changes: vec![(name, None)], command }))
+        let plan =
+            Plan::new(vec![(ItemName::Index(name.clone()), None)], "FT._DROPINDEXIFX", &[&name, b"_FORCEKEEPDOCS"]);
+        Ok(Plan { purged: (keys == Keys::Remove).then_some(name), ..plan })
+    }
+
+    fn add_synonyms(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
+        let mut index = self.permitted(indexes.find(args[1]).ok_or(NO_INDEX)?)?;
+        let (synonyms, skips_scan) =
+            (Arc::make_mut(&mut index.synonyms), args[3].eq_ignore_ascii_case(b"SKIPINITIALSCAN"));
+        args[3 + usize::from(skips_scan)..].iter().for_each(|word| synonyms.add(args[2], word));
+        check_word_count(synonyms.groups().map(|(_, words)| words.len()).sum())?;
+        Plan::store([index], "FT.SYNUPDATE", &args[1..])
     }
 
     fn add_alias(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {

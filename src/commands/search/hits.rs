@@ -1,8 +1,10 @@
 //! Finds and writes the hits of FT.SEARCH.
 
-use cairn_search::{Cell, Decoder, Encoder, FieldKind, Hit, Order, Scalar, SearchOptions, SortValue, Sorting};
+use cairn_search::{
+    Cell, Decoder, Encoder, Field, FieldKind, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue, Sorting,
+};
 
-use super::content::{Document, REPLY_BYTES_MAX, write_fields};
+use super::content::{Document, Mark, REPLY_BYTES_MAX, write_fields};
 use super::matches::Stop;
 use super::request::{Content, Request};
 use super::scan::Scan;
@@ -109,6 +111,8 @@ fn collect(
 ) -> Result<Page, Stop> {
     let (mut bytes, mut written_count, mut dropped_count) = (Vec::new(), 0, 0);
     let mut out = ReplyWriter::new(&mut bytes, scan.call.protocol);
+    let language = request.selection.query_options.language.unwrap_or(scan.definition().language);
+    let marker = (request.highlight.is_some() || request.summary.is_some()).then(|| Marker::new(&scan.query, language));
     // Later matches take the place of the hits that no longer match.
     let total = loop {
         let ranking = rank(scan, request, access, if count == 0 { 0 } else { offset + count + 2 * dropped_count })?;
@@ -118,10 +122,8 @@ fn collect(
             }
             let (hit, start) =
                 (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
-            if scan
-                .read_document(&hit, access, |document| write_hit(&mut out, scan, request, &hit, document))?
-                .is_some()
-            {
+            let write = |document: Document<'_>| write_hit(&mut out, scan, request, &hit, document, marker.as_ref());
+            if scan.read_document(&hit, access, write)?.transpose()?.is_some() {
                 written_count += 1;
                 on_hit(&hit, out.bytes_after(start));
             } else {
@@ -202,7 +204,8 @@ fn write_hit(
     request: &Request<'_>,
     hit: &Hit<'_>,
     document: Document<'_>,
-) {
+    marker: Option<&Marker<'_>>,
+) -> Result<(), QueryError> {
     let (definition, has_names) = (scan.definition(), reply.protocol == Protocol::Resp3);
     let name = |reply: &mut ReplyWriter<'_>, name: &str| {
         if has_names {
@@ -232,12 +235,24 @@ fn write_hit(
     }
     if !matches!(request.content, Content::Nothing) {
         name(reply, "extra_attributes");
-        write_fields(reply, document, definition, request);
+        let mut outcome = Ok(());
+        let mut mark = |field: &Field, text: &[u8]| {
+            let tags = request.highlight.and_then(|tags| tags.of(&field.name));
+            let summary = request.summary.and_then(|summary| summary.of(&field.name));
+            let marker = marker.filter(|_| tags.is_some() || summary.is_some())?;
+            marker
+                .mark(text, tags.unwrap_or_default(), summary, scan.must_stop)
+                .map_err(|error| outcome = Err(error))
+                .ok()
+        };
+        write_fields(reply, document, (definition, request), marker.is_some().then_some::<Mark<'_>>(&mut mark));
+        outcome?;
     }
     if has_names {
         reply.simple("values");
         reply.array(0);
     }
+    Ok(())
 }
 
 impl Page {

@@ -1,4 +1,4 @@
-//! FT.INFO and FT._LIST. Client libraries read some parts of FT.INFO by their position, so the order is that of Redis.
+//! The commands that show definitions. Client libraries read some parts of FT.INFO by their position, so the order is that of Redis.
 
 use cairn_search::{Decoder, Definition, Encoder, Field, FieldKind, Language, Sorting};
 
@@ -16,11 +16,39 @@ const BYTES_PER_MB: f64 = (1 << 20) as f64;
 
 /// FT._LIST
 pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run_soon(cx, &cx.engine().indexes.shards.coordinators, args, |runner, _, reply| {
+    run_soon(cx, args, |runner, _, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, None)?;
         reply.set(known.iter().count());
         known.iter().for_each(|index| write_text(reply, &index.name));
+        Ok(())
+    })
+}
+
+/// FT.SYNDUMP index
+pub fn synonyms_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run_soon(cx, args, |runner, args, reply| {
+        let catalog = runner.engine.catalog.current();
+        let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
+        let words = known.find(args[1]).ok_or(NO_INDEX)?.synonyms.words();
+        reply.map(words.len());
+        for (word, groups) in words {
+            reply.bulk(word);
+            reply.array(groups.len());
+            groups.iter().for_each(|group| reply.bulk(group));
+        }
+        Ok(())
+    })
+}
+
+/// FT.DICTDUMP dictionary
+pub fn dictionary_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run_soon(cx, args, |runner, args, reply| {
+        let catalog = runner.engine.catalog.current();
+        let known = known_definitions(runner, &catalog.indexes, None)?;
+        let words = known.dictionary(args[1]).map(|dictionary| &dictionary.words);
+        reply.set(words.map_or(0, |words| words.len()));
+        words.into_iter().flatten().for_each(|word| reply.bulk(word));
         Ok(())
     })
 }
@@ -130,7 +158,7 @@ impl<'r> Map<'_, 'r> {
 /// FT.INFO index
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let call = Call::new(cx, args);
-    run_soon(cx, &cx.engine().indexes.shards.coordinators, args, move |runner, args, reply| {
+    run_soon(cx, args, move |runner, args, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
         let index = known.find(args[1]).ok_or(NO_INDEX)?;

@@ -9,32 +9,33 @@
 mod aggregate;
 mod call;
 mod cluster;
+mod config;
 mod content;
 mod define;
+mod explain;
 mod hits;
 mod info;
 mod matches;
 mod request;
 mod scan;
 mod selection;
+mod spelling;
 mod task;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 pub use aggregate::{cursor_del, cursor_gc, cursor_read};
 use cairn_search::{DefinitionError, QueryError};
-pub use call::{aggregate, search, tag_values};
+pub use call::{aggregate, search, spell_check, tag_values};
 pub use cluster::{shard_definitions, shard_info, shard_merge, shard_purge, shard_query};
+pub use config::config;
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,
-    create_if_missing, drop, drop_index, drop_index_if_present,
+    create_if_missing, dictionary_add, dictionary_del, drop, drop_index, drop_index_if_present, synonyms_update,
 };
-pub use info::{info, list};
+pub use explain::{explain, explain_cli, profile};
+pub use info::{dictionary_dump, info, list, synonyms_dump};
 
-use crate::engine::Engine;
-use crate::engine::search::LiveIndex;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
@@ -51,12 +52,6 @@ impl From<QueryError> for ReplyError {
     fn from(error: QueryError) -> ReplyError {
         ReplyError::Text(error.to_string().into())
     }
-}
-
-/// Returns the index with this name or alias.
-fn find_live(engine: &Engine, name: &[u8]) -> Result<Arc<LiveIndex>, ReplyError> {
-    let by_alias = || engine.indexes.find(&engine.catalog.current().indexes.with_alias(name)?.name);
-    engine.indexes.find(name).or_else(by_alias).ok_or(NO_INDEX)
 }
 
 /// Fails if the client has selected another database than 0.

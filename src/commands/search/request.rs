@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use cairn_search::{KeyType, NamedDefinition, Summary};
+
 use super::selection::{Arguments, Selection, Settings, error};
 use crate::resp::ReplyError;
 
@@ -11,6 +13,9 @@ pub(super) struct Request<'a> {
     pub count: usize,
     pub sort: Option<Sort<'a>>,
     pub content: Content<'a>,
+    /// HIGHLIGHT, with the tags before and after a word.
+    pub highlight: Option<ForFields<'a, [&'a [u8]; 2]>>,
+    pub summary: Option<ForFields<'a, Summary<'a>>>,
     pub with_scores: bool,
     pub with_payloads: bool,
     pub with_sort_keys: bool,
@@ -20,6 +25,16 @@ pub(super) struct Request<'a> {
 pub(super) struct Sort<'a> {
     pub field: &'a [u8],
     pub is_descending: bool,
+}
+
+/// An option that applies to the text fields with these names, or to all if there are none.
+#[derive(Clone, Copy)]
+pub(super) struct ForFields<'a, T>(&'a [&'a [u8]], T);
+
+impl<T> ForFields<'_, T> {
+    pub fn of(self, name: &[u8]) -> Option<T> {
+        (self.0.is_empty() || self.0.contains(&name)).then_some(self.1)
+    }
 }
 
 /// The fields of each document that the reply contains.
@@ -37,13 +52,19 @@ pub(super) struct Returned<'a> {
 
 impl<'a> Request<'a> {
     /// `args` is the whole command.
-    pub fn parse(args: &'a [&'a [u8]], settings: Settings) -> Result<Request<'a>, ReplyError> {
+    pub fn parse(
+        args: &'a [&'a [u8]],
+        settings: Settings,
+        index: &'a NamedDefinition,
+    ) -> Result<Request<'a>, ReplyError> {
         let mut request = Request {
-            selection: Selection::new(args[2], settings),
+            selection: Selection::new(args[2], settings, index),
             offset: 0,
             count: 10.min(settings.results_max),
             sort: None,
             content: Content::Whole,
+            highlight: None,
+            summary: None,
             with_scores: false,
             with_payloads: false,
             with_sort_keys: false,
@@ -57,6 +78,11 @@ impl<'a> Request<'a> {
                 "WITHSORTKEYS" => request.with_sort_keys = true,
                 "FILTER" => request.selection.filters.push(parse_filter(&mut arguments, 2)?),
                 "GEOFILTER" => request.selection.filters.push(parse_filter(&mut arguments, 4)?),
+                "HIGHLIGHT" | "SUMMARIZE" if index.definition.key_type == KeyType::Json => {
+                    return Err(ReplyError::new("HIGHLIGHT/SUMMARIZE is not supported with JSON indexes"));
+                }
+                "HIGHLIGHT" => request.highlight = Some(parse_highlight(&mut arguments)?),
+                "SUMMARIZE" => request.summary = Some(parse_summary(&mut arguments)?),
                 "RETURN" => request.content = parse_returned(arguments.list()?)?,
                 "LIMIT" => (request.offset, request.count) = (arguments.count()?, arguments.count()?),
                 "SORTBY" => {
@@ -81,6 +107,33 @@ impl<'a> Request<'a> {
         let parts =
             [self.with_scores, self.with_payloads, self.with_sort_keys, !matches!(self.content, Content::Nothing)];
         parts.into_iter().filter(|is_wanted| *is_wanted).count()
+    }
+}
+
+fn parse_fields<'a>(arguments: &mut Arguments<'a>) -> Result<&'a [&'a [u8]], ReplyError> {
+    if arguments.skip("FIELDS") { arguments.list() } else { Ok(&[]) }
+}
+
+fn parse_highlight<'a>(arguments: &mut Arguments<'a>) -> Result<ForFields<'a, [&'a [u8]; 2]>, ReplyError> {
+    let fields = parse_fields(arguments)?;
+    let tags =
+        if arguments.skip("TAGS") { [arguments.take(1)?[0], arguments.take(1)?[0]] } else { [&b"<b>"[..], b"</b>"] };
+    Ok(ForFields(fields, tags))
+}
+
+fn parse_summary<'a>(arguments: &mut Arguments<'a>) -> Result<ForFields<'a, Summary<'a>>, ReplyError> {
+    let (fields, mut summary) =
+        (parse_fields(arguments)?, Summary { fragment_count: 3, context_words: 20, separator: b"... " });
+    loop {
+        if arguments.skip("FRAGS") {
+            summary.fragment_count = arguments.count()?;
+        } else if arguments.skip("LEN") {
+            summary.context_words = arguments.count()?;
+        } else if arguments.skip("SEPARATOR") {
+            summary.separator = arguments.take(1)?[0];
+        } else {
+            return Ok(ForFields(fields, summary));
+        }
     }
 }
 

@@ -60,6 +60,7 @@ impl Scan<'_> {
         let (query, stale_mark_count) = (selection.query(live.definition())?, live.stale_mark_count());
         matches::wait_until_complete(engine, live, access, is_cancelled)?;
         deadline.start(selection.timeout_ms);
+        let started = clock::raw_ticks();
         let must_stop = &|| is_cancelled() || deadline.is_over();
         let scope = asked.zip(engine.layout());
         let snapshot = &matches::snapshot(engine, live, access, must_stop)?;
@@ -73,7 +74,12 @@ impl Scan<'_> {
         let missing_keys = RefCell::default();
         let scan = Scan { call, snapshot, query, must_stop, engine, live, selection, scope, missing_keys };
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
-        if live.is_closed() || live.stale_mark_count() != stale_mark_count { Err(Stop::Outdated) } else { Ok(result) }
+        if live.is_closed() || live.stale_mark_count() != stale_mark_count {
+            return Err(Stop::Outdated);
+        }
+        live.query_count.add(1);
+        live.query_nanos.add(clock::raw_ticks().nanos_since(started));
+        Ok(result)
     }
 
     fn remainder(&self, scope: &Scope<'_>) -> Result<Box<Remainder>, Stop> {

@@ -1,6 +1,6 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share. They select the documents, and give them scores.
 
-use cairn_search::{Definition, Dialect, Language, Query, QueryOptions, Scorer};
+use cairn_search::{Definition, Dialect, Language, NamedDefinition, Query, QueryOptions, Scorer};
 
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
@@ -28,7 +28,7 @@ impl Settings {
 
 pub(super) struct Selection<'a> {
     text: &'a [u8],
-    query_options: QueryOptions<'a>,
+    pub query_options: QueryOptions<'a>,
     dialect: usize,
     /// Further queries that a document must match.
     pub filters: Vec<Vec<u8>>,
@@ -80,10 +80,10 @@ impl<'a> Arguments<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub fn new(text: &'a [u8], settings: Settings) -> Selection<'a> {
+    pub fn new(text: &'a [u8], settings: Settings, index: &'a NamedDefinition) -> Selection<'a> {
         Selection {
             text,
-            query_options: QueryOptions::default(),
+            query_options: QueryOptions { synonyms: Some(&index.synonyms), ..QueryOptions::default() },
             dialect: settings.dialect,
             filters: Vec::new(),
             keys: None,
@@ -128,11 +128,16 @@ impl<'a> Selection<'a> {
                     b"BM25STD.NORM" => Some(Scorer::Normalized),
                     b"BM25STD.TANH" => Some(Scorer::Tangent(DEFAULT_TANH_FACTOR)),
                     b"DOCSCORE" => Some(Scorer::Document),
+                    b"TFIDF" => Some(Scorer::TfIdf),
+                    b"TFIDF.DOCNORM" => Some(Scorer::TfIdfByLength),
+                    b"BM25" => Some(Scorer::OldBm25),
+                    b"DISMAX" => Some(Scorer::DisMax),
                     _ => None,
                 };
-                self.scorer = arguments.parse("BM25STD, BM25STD.NORM, BM25STD.TANH or DOCSCORE", scorer)?;
+                self.scorer = arguments.parse("a scorer such as BM25STD, TFIDF, DISMAX or DOCSCORE", scorer)?;
             }
-            option @ ("HIGHLIGHT" | "SUMMARIZE" | "EXPLAINSCORE" | "EXPANDER" | "PAYLOAD" | "FORMAT") => {
+            "FORMAT" => arguments.parse("STRING", |name| name.eq_ignore_ascii_case(b"STRING").then_some(()))?,
+            option @ ("EXPLAINSCORE" | "EXPANDER" | "PAYLOAD") => {
                 return Err(error(format!("{option} is not supported")));
             }
             option => return Err(error(format!("Unknown argument `{option}`"))),

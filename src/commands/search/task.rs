@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_search::{Decoder, Definition, Encoder, FieldKind, Table};
+use cairn_search::{Decoder, Encoder, FieldKind, NamedDefinition, Table};
 
 use super::aggregate::AggregateRequest;
 use super::call::Call;
@@ -11,6 +11,7 @@ use super::matches::Stop;
 use super::request::Request;
 use super::scan::Scan;
 use super::selection::{Selection, Settings};
+use super::spelling::{SpellCheck, Spellings};
 use crate::engine::Engine;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
@@ -23,10 +24,11 @@ pub(super) enum Kind {
     Search,
     Aggregate,
     TagValues,
+    SpellCheck,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 3] = [Kind::Search, Kind::Aggregate, Kind::TagValues];
+    pub const ALL: [Kind; 4] = [Kind::Search, Kind::Aggregate, Kind::TagValues, Kind::SpellCheck];
 }
 
 pub(super) enum Task<'a> {
@@ -34,12 +36,14 @@ pub(super) enum Task<'a> {
     Aggregate(AggregateRequest<'a>),
     /// All documents, and the number of a field.
     TagValues(Selection<'a>, usize),
+    SpellCheck(SpellCheck<'a>),
 }
 
 pub(super) enum Answer {
     Page(Page),
     Table(Table),
     Tags(BTreeSet<Vec<u8>>),
+    Spellings(Spellings),
 }
 
 impl<'a> Task<'a> {
@@ -48,17 +52,18 @@ impl<'a> Task<'a> {
         kind: Kind,
         args: &'a [&'a [u8]],
         settings: Settings,
-        definition: &Definition,
+        index: &'a NamedDefinition,
     ) -> Result<Self, ReplyError> {
         Ok(match kind {
-            Kind::Search => Task::Search(Request::parse(args, settings)?),
-            Kind::Aggregate => Task::Aggregate(AggregateRequest::parse(args, settings, definition)?),
+            Kind::Search => Task::Search(Request::parse(args, settings, index)?),
+            Kind::Aggregate => Task::Aggregate(AggregateRequest::parse(args, settings, index)?),
+            Kind::SpellCheck => Task::SpellCheck(SpellCheck::parse(args, settings, index)?),
             Kind::TagValues => {
-                let field = definition.find_field(args[2]).ok_or(ReplyError::new("No such field"))?;
-                if !matches!(definition.fields[field].kind, FieldKind::Tag(_)) {
+                let field = index.definition.find_field(args[2]).ok_or(ReplyError::new("No such field"))?;
+                if !matches!(index.definition.fields[field].kind, FieldKind::Tag(_)) {
                     return Err(ReplyError::new("Not a tag field"));
                 }
-                Task::TagValues(Selection::new(b"*", settings), field)
+                Task::TagValues(Selection::new(b"*", settings, index), field)
             }
         })
     }
@@ -67,6 +72,7 @@ impl<'a> Task<'a> {
         match self {
             Task::Search(Request { selection, .. })
             | Task::Aggregate(AggregateRequest { selection, .. })
+            | Task::SpellCheck(SpellCheck { selection, .. })
             | Task::TagValues(selection, _) => selection,
         }
     }
@@ -74,6 +80,10 @@ impl<'a> Task<'a> {
     pub fn answer(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Answer, Stop> {
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::page(scan, request, access)?),
+            Task::SpellCheck(check) if check.reads_dictionaries() && matches!(access, SlotAccess::Until(..)) => {
+                return Err(Stop::Interrupted);
+            }
+            Task::SpellCheck(check) => Answer::Spellings(check.collect(scan)?),
             Task::Aggregate(request) => Answer::Table(request.collect(scan, access)?.finish(scan.must_stop)?),
             Task::TagValues(_, field) => Answer::Tags(
                 scan.matches(None)?.tags(*field, scan.must_stop)?.into_iter().map(<[u8]>::to_vec).collect(),
@@ -85,6 +95,7 @@ impl<'a> Task<'a> {
     pub fn part(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Vec<u8>, Stop> {
         match self {
             Task::Search(request) => hits::part(scan, request, access),
+            Task::SpellCheck(check) => Ok(check.collect(scan)?.encode()),
             Task::Aggregate(request) => Ok(request.collect(scan, access)?.into_part()),
             Task::TagValues(_, field) => {
                 let mut encoder = Encoder::default();
@@ -98,6 +109,7 @@ impl<'a> Task<'a> {
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::join(request, parts).ok_or(DAMAGED_MESSAGE)?),
             Task::Aggregate(request) => Answer::Table(request.join(parts)?.finish(must_stop)?),
+            Task::SpellCheck(check) => Answer::Spellings(check.join(parts).ok_or(DAMAGED_MESSAGE)?),
             Task::TagValues(..) => {
                 let mut tags = BTreeSet::new();
                 for part in parts {
@@ -120,6 +132,7 @@ impl<'a> Task<'a> {
         match (self, answer) {
             (Task::Search(request), Answer::Page(page)) => page.write(request, reply),
             (Task::Aggregate(request), Answer::Table(table)) => return request.write(table, call, index, reply),
+            (Task::SpellCheck(check), Answer::Spellings(found)) => return check.write(found, index.0, reply),
             (Task::TagValues(..), Answer::Tags(tags)) => {
                 reply.set(tags.len());
                 tags.iter().for_each(|tag| reply.bulk(tag));

@@ -109,7 +109,7 @@ fn bad_calls_change_nothing() {
         ("FT.SEARCH i * SORTBY g", "-Property `g` not loaded nor in schema"),
         ("FT.SEARCH i * LIMIT 1 1000000", "-LIMIT exceeds maximum of 1000000"),
         ("FT.SEARCH i * RETURN 2 t", "-Bad arguments for RETURN: too few"),
-        ("FT.SEARCH i * HIGHLIGHT", "-HIGHLIGHT is not supported"),
+        ("FT.SEARCH i * EXPLAINSCORE", "-EXPLAINSCORE is not supported"),
     ] {
         assert_eq!(run(&mut server, line), error);
     }
@@ -142,7 +142,7 @@ fn pipelines_read_the_index_and_the_keys() {
     let mut server = server_with_rows();
     for (steps, expected) in [
         ("LOAD 5 @__key n AS m o SORTBY 1 @__key MAX 2", ":4 __key d:1 m 1.5 o x __key d:2 m 2"),
-        ("LOAD * SORTBY 2 @n ASC LIMIT 0 1", ":4 n 1.5 s Big g Red,Blue o x"),
+        ("LOAD * SORTBY 2 @n ASC LIMIT 0 1", ":4 n 1.50 s Big g Red,Blue o x"),
         ("GROUPBY 1 @s REDUCE SUM 1 @n AS t SORTBY 2 @s DESC", ":3 s cat t 10 s big t 3.5 s nil t nan"),
         ("FILTER exists(@g) APPLY split(@g) AS c GROUPBY 1 @c SORTBY 1 @c", ":3 c Blue c Red c red"),
         ("GROUPBY 0 REDUCE AVG 1 @n", ":1 __generated_aliasavgn 4.5"),
@@ -177,4 +177,60 @@ fn a_cursor_keeps_its_rows_for_one_user() {
     assert!(replies[128].contains("at most 128 cursors"), "{}", replies[128]);
     assert_eq!(words(&mut server, &format!("FT.CURSOR DEL i {}", replies[0].strip_prefix(":3 :").unwrap())), "+OK");
     assert!(words(&mut server, "FT.AGGREGATE i * WITHCURSOR COUNT 1").starts_with(":3"));
+}
+
+#[test]
+fn highlights_and_summaries_show_the_words_of_the_query() {
+    let mut server = server_with_index();
+    run(&mut server, "HSET d:1 t \"Foxes run. a b c d e f g The fox, and a Dog! h i j k l m fox\" other fox");
+    for (options, expected) in [
+        (
+            "\"fox do* -zebra\" HIGHLIGHT TAGS < >",
+            "<Foxes> run. a b c d e f g The <fox>, and a <Dog>! h i j k l m <fox>",
+        ),
+        ("fox|dog SUMMARIZE FRAGS 1 LEN 3 SEPARATOR |", "g The fox, and a Dog! h i|"),
+        ("fox SUMMARIZE FRAGS 2 LEN 2 HIGHLIGHT FIELDS 1 t", "<b>Foxes</b> run... The <b>fox</b>, and... "),
+        ("\"@n:[1 1]\" SUMMARIZE FRAGS 1 LEN 2", "Foxes run."),
+    ] {
+        let reply = words(&mut server, &format!("FT.SEARCH i {options} RETURN 2 t other"));
+        assert_eq!(reply, format!(":1 d:1 t {expected} other fox"));
+    }
+}
+
+#[test]
+fn synonyms_and_dictionaries_apply_at_once() {
+    let mut server = server_with_index();
+    for (line, expected) in [
+        ("FT.SYNUPDATE i warm Red crimson", "+OK"),
+        ("FT.SEARCH i crimson NOCONTENT", ":1 d:1"),
+        ("FT.SEARCH i crimson NOCONTENT VERBATIM", ":0"),
+        ("FT.SYNDUMP i", "crimson warm red warm"),
+        ("FT.DICTADD extra rod bleu rod", ":2"),
+        ("FT.SPELLCHECK i \"rad blue bleu\" TERMS INCLUDE extra TERMS EXCLUDE extra", "+TERM rad 0.5 red 0 rod"),
+        ("FT.DICTDEL extra rod bleu none", ":2"),
+        ("FT.SPELLCHECK i rad TERMS INCLUDE extra", "-Dict does not exist: extra"),
+        ("FT.DICTADD extra a", ":1"),
+        ("FLUSHALL", "+OK"),
+        ("FT.DICTDUMP extra", ""),
+    ] {
+        assert_eq!(words(&mut server, line), expected, "{line}");
+    }
+}
+
+#[test]
+fn plans_figures_and_directives_can_be_read() {
+    let mut server = server_with_index();
+    let plan = "INTERSECT {\n  @t:PREFIX{re*}\n  NOT{\n    NUMERIC {1.000000 < @n <= inf}\n  }\n}\n";
+    assert!(server.run("FT.EXPLAIN i \"@t:re* -@n>1\" DIALECT 2").contains(plan));
+    assert!(
+        words(&mut server, "FT.PROFILE i SEARCH QUERY red NOCONTENT").starts_with(":1 d:1 +Shards +Total profile time")
+    );
+    let info = server.run("INFO modules");
+    assert!(
+        info.contains("search_index0:name=i,documents=2,") && info.contains("progress=1.0000,queries=2,"),
+        "{info}"
+    );
+    assert_eq!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 2"), "+OK");
+    assert_eq!(words(&mut server, "FT.CONFIG GET default_dialect"), "+DEFAULT_DIALECT 2");
+    assert!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 9").starts_with("-ERR CONFIG SET failed"));
 }

@@ -665,10 +665,23 @@ fn cpu(_: &mut Cx<'_>, text: &mut InfoText) {
     text.zeros(&["used_active_time_main_thread"]);
 }
 
-fn modules(_: &mut Cx<'_>, text: &mut InfoText) {
+fn modules(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Modules");
     for Module { name, version, .. } in BUILT_IN {
         text.field("module", format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"));
+    }
+    for (number, index) in cx.engine().indexes.all().iter().enumerate() {
+        let (name, progress, statistics) =
+            (item(&String::from_utf8_lossy(&index.name)).to_string(), index.progress(), index.statistics());
+        let (documents, memory, failures) = (statistics.documents, statistics.memory_bytes, index.failures().count);
+        let (queries, usec) = (index.query_count.get(), index.query_nanos.get() / 1000);
+        text.field(
+            &format!("search_index{number}"),
+            format_args!(
+                "name={name},documents={documents},memory={memory},failures={failures},progress={progress:.4},\
+                 queries={queries},query_usec={usec}"
+            ),
+        );
     }
 }
 

@@ -41,6 +41,8 @@ const FIELD: ArgSpec = block(
         string("option").optional().multiple(),
     ],
 );
+const QUERY: &[ArgSpec] = &[INDEX, string("query"), string("option").optional().multiple()];
+const WORDS: &[ArgSpec] = &[string("dictionary"), string("word").multiple()];
 const CURSOR: ArgSpec = integer("cursor");
 const PARAMS: ArgSpec =
     block("params", &[integer("count"), string("name-or-value").multiple()]).token("PARAMS").optional();
@@ -55,6 +57,9 @@ pub static ROWS: &[CommandSpec] = &[
     of_stream(row("_ft._createifnx", -4, ADDS, search::create_if_missing)),
     of_stream(dropping("_ft._dropindexifx", search::drop_index_if_present)),
     of_stream(row("_ft.aliasupdate", 3, ADDS, search::alias_update)),
+    of_stream(row("_ft.dictadd", -3, ADDS, search::dictionary_add)),
+    of_stream(row("_ft.dictdel", -3, CHANGES, search::dictionary_del)),
+    of_stream(row("_ft.synupdate", -4, ADDS, search::synonyms_update)),
     of_stream(row("ft._aliasaddifnx", 3, ADDS, search::alias_add_if_missing)),
     of_stream(row("ft._aliasdelifx", 2, CHANGES, search::alias_del_if_present)),
     of_stream(row("ft._alterifnx", -6, ADDS, search::alter_if_missing)),
@@ -114,6 +119,10 @@ pub static ROWS: &[CommandSpec] = &[
         word("add", "ADD"),
         FIELD.multiple(),
     ]),
+    row("ft.config", -3, ADMIN | NOSCRIPT, search::config)
+        .doc("1.0.0", "Reads or sets a directive of the indexes.", "O(1)")
+        .deprecated("8.0.0", "`CONFIG GET` and `CONFIG SET`")
+        .args(&[string("subcommand"), string("option"), string("value").optional()]),
     row("ft.create", -4, ADDS, search::create)
         .doc("1.0.0", "Creates an index of hashes or JSON documents.", FILLS)
         .args(&[
@@ -137,6 +146,15 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("1.1.0", "Returns the next rows of a cursor.", "O(N), N: rows")
                 .args(&[INDEX, CURSOR, integer("count").token("COUNT").optional()]),
         ]),
+    row("ft.dictadd", -3, ADDS, search::dictionary_add)
+        .doc("1.4.0", "Adds words to a dictionary.", "O(N), N: all words")
+        .args(WORDS),
+    row("ft.dictdel", -3, CHANGES, search::dictionary_del)
+        .doc("1.4.0", "Removes words from a dictionary.", "O(N), N: all words")
+        .args(WORDS),
+    row("ft.dictdump", 2, READONLY, search::dictionary_dump)
+        .doc("1.4.0", "Returns the words of a dictionary.", "O(N), N: words")
+        .args(&[string("dictionary")]),
     dropping("ft.drop", search::drop)
         .doc("1.0.0", "Removes an index, and by default its keys.", "O(N), N: removed keys")
         .deprecated("2.0.0", "`FT.DROPINDEX`")
@@ -144,9 +162,24 @@ pub static ROWS: &[CommandSpec] = &[
     dropping("ft.dropindex", search::drop_index)
         .doc("2.0.0", "Removes an index, and on request its keys.", "O(N), N: removed keys")
         .args(&[INDEX, word("delete", "DD").optional()]),
+    row("ft.explain", -3, READONLY, search::explain)
+        .doc("1.0.0", "Shows how a query is understood.", "O(N), N: words")
+        .args(QUERY),
+    row("ft.explaincli", -3, READONLY, search::explain_cli)
+        .doc("1.0.0", "Like FT.EXPLAIN, with one element for each line.", "O(N), N: words")
+        .args(QUERY),
     row("ft.info", 2, READONLY, search::info)
         .doc("1.0.0", "Returns the definition and the state of an index.", "O(N), N: fields")
         .args(&[INDEX]),
+    row("ft.profile", -5, READONLY | SCANS_SLOTS, search::profile)
+        .doc("2.2.0", "Runs a query, and also returns its time and its plan.", "O(N), N: matches")
+        .args(&[
+            INDEX,
+            one_of("kind", &[word("search", "SEARCH"), word("aggregate", "AGGREGATE")]),
+            word("limited", "LIMITED").optional(),
+            string("query").token("QUERY"),
+            string("option").optional().multiple(),
+        ]),
     row("ft.search", -3, READONLY | SCANS_SLOTS, search::search)
         .doc("1.0.0", "Counts the documents that match a query, and returns the first ones.", "O(N), N: matches")
         .args(&[
@@ -167,6 +200,15 @@ pub static ROWS: &[CommandSpec] = &[
             DIALECT,
             string("option").optional().multiple(),
         ]),
+    row("ft.spellcheck", -3, READONLY | SCANS_SLOTS, search::spell_check)
+        .doc("1.4.0", "Suggests words for those of a query that no document has.", "O(N), N: words of the index")
+        .args(QUERY),
+    row("ft.syndump", 2, READONLY, search::synonyms_dump)
+        .doc("1.2.0", "Returns each synonym with its groups.", "O(N), N: words")
+        .args(&[INDEX]),
+    row("ft.synupdate", -4, ADDS, search::synonyms_update)
+        .doc("1.2.0", "Adds words to a group of synonyms.", "O(N), N: all synonyms")
+        .args(&[INDEX, string("group"), word("skip", "SKIPINITIALSCAN").optional(), string("word").multiple()]),
     row("ft.tagvals", 3, READONLY | SCANS_SLOTS, search::tag_values)
         .doc("1.0.0", "Returns the different tags in a field.", "O(N), N: documents")
         .args(&[INDEX, string("field")]),

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use cairn_search::{Definitions, NamedDefinition};
+use cairn_search::{Definitions, Item, ItemName};
 
 use super::Catalog;
 use crate::engine::script::flags;
@@ -131,10 +131,11 @@ fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), libraries::LibrariesErr
     while end == 0 || bytes.get(end).is_some_and(|first| *first != UNFINISHED) {
         let (codes, length) = libraries::decode_first(&bytes[end..])?;
         for code in codes {
-            let name = match NamedDefinition::decode(&code) {
-                Some(index) => (1, index.name),
+            let name = match Item::decode(&code).map(|item| item.name()) {
+                Some(ItemName::Index(name)) => (1, name),
+                Some(ItemName::Dictionary(name)) => (2, name),
                 // The versions, or a definition that this release cannot read. The caller reports the latter.
-                None if Definitions::is_item(&code) => (2, code.clone()),
+                None if Definitions::is_stored_form(&code) => (3, code.clone()),
                 None => {
                     let header = flags::parse_library_header(&code).map_err(|_| libraries::LibrariesError::Format)?;
                     (0, header.name.into_bytes())

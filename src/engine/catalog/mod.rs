@@ -1,5 +1,5 @@
 //! The *catalog*: the part of the data set that belongs to no slot. It has the libraries of functions, and the
-//! definitions of indexes. Files and full syncs carry it as a list of *items*, one for each library and each index.
+//! definitions of indexes. Files and full syncs carry it as a list of *items*, one for each library, index and dictionary.
 //! In a cluster, a last item has the versions of the indexes.
 //!
 //! A change replaces the whole catalog. So a running function keeps its library, and a failed change has no effect. If
@@ -34,7 +34,7 @@ impl Catalog {
     /// Returns the stored forms: the code of each library, and then the items of the indexes.
     pub fn items(&self) -> impl Iterator<Item = &[u8]> {
         let codes = self.libraries().map(|library| &library.code.code[..]);
-        codes.chain(self.indexes.items())
+        codes.chain(self.indexes.stored_forms())
     }
 
     /// Returns a hash of all items. It is never 0.

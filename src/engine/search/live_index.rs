@@ -13,6 +13,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::{clock, random};
 use crate::engine::persistence_state::restriction;
+use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::{DbRef, EntryRef};
 
@@ -39,6 +40,9 @@ pub struct LiveIndex {
     is_closed: AtomicBool,
     stale_mark_count: AtomicU64,
     failures: Mutex<Failures>,
+    /// The number of finished queries on this node, and their time.
+    pub query_count: SharedCounter,
+    pub query_nanos: SharedCounter,
     jobs: Mutex<Jobs>,
     host: Arc<Host>,
 }
@@ -75,6 +79,8 @@ impl LiveIndex {
             is_closed: AtomicBool::new(false),
             stale_mark_count: AtomicU64::new(0),
             failures: Mutex::default(),
+            query_count: SharedCounter::default(),
+            query_nanos: SharedCounter::default(),
             jobs: Mutex::default(),
             host,
         }

@@ -54,6 +54,8 @@ pub struct Shards {
     pub links: OnceLock<Box<dyn ShardLinks>>,
     /// For commands that wait for other shards. If they used the pool of the engine, two nodes could wait for each other.
     pub coordinators: Pool,
+    /// Held while a command changes the definitions on all shards. So each change builds on the one before.
+    pub change_lock: Mutex<()>,
     /// The layout of the last topology that a command has needed.
     layout: Mutex<Option<(Arc<Topology>, Arc<Layout>)>>,
     /// See [`super::exchange`].
@@ -62,8 +64,8 @@ pub struct Shards {
 
 impl Default for Shards {
     fn default() -> Shards {
-        let (links, layout, exchange_thread) = Default::default();
-        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), layout, exchange_thread }
+        let (links, change_lock, layout, exchange_thread) = Default::default();
+        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), change_lock, layout, exchange_thread }
     }
 }
 

@@ -95,8 +95,9 @@ fn write_rdb(
     full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
     let output = RdbOutput { file, full_syncs, full_sync, written_bytes: 0, reported_bytes: 0 };
-    let codes =
-        catalog.items().filter(|entry| if Definitions::is_item(entry) { content.keys } else { content.functions });
+    let codes = catalog
+        .items()
+        .filter(|entry| if Definitions::is_stored_form(entry) { content.keys } else { content.functions });
     let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.dialect) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;
@@ -148,9 +149,8 @@ pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveRea
 
 /// Fails if the replicas cannot load a library or an index.
 pub(super) fn check_catalog(engine: &Engine, full_sync: &FullSync, catalog: &Catalog) -> io::Result<()> {
-    if let Some(index) = catalog.indexes.iter().next().filter(|_| full_sync.content.missing.contains(Feature::Search)) {
-        let name = index.name[..index.name.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii();
-        return Err(refuse(engine, &format!("the index \"{name}\""), Feature::Search));
+    if let Some(item) = catalog.indexes.items().next().filter(|_| full_sync.content.missing.contains(Feature::Search)) {
+        return Err(refuse(engine, &item.name().to_string(), Feature::Search));
     }
     catalog.libraries().try_for_each(|library| match library.code.feature {
         Some(feature) if full_sync.content.missing.contains(feature) => {

@@ -134,7 +134,7 @@ pub fn check_missed(engine: &Engine, plan: &RewindPlan, missed: &mut (impl Read 
     visit_missed(engine, plan, missed, |command, reach| {
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
         // A flush also drops the indexes.
-        if reach == Reach::Everything && engine.catalog.current().indexes.iter().next().is_some() {
+        if reach == Reach::Everything && engine.catalog.current().indexes.items().next().is_some() {
             return Err(RewindError::ChangedCatalog);
         }
         match diverged.add_missed(&reach)? {

@@ -1,12 +1,14 @@
-//! The definitions of indexes in RDB files: the data `ft_index0` of the module RediSearch.
+//! The definitions of indexes in RDB files: the data `ft_index0` and `scdtype00` of the module RediSearch.
 //!
 //! ```text
 //! data   1, which means "before the keys"; a count; indexes
-//! index  name; flags; a count; fields; rule; with STOP_WORDS a count and words; timeout; a count; aliases
+//! index  name; flags; a count; fields; rule; with STOP_WORDS a count and words; with SYNONYMS a count and words,
+//!        each with a count and groups; timeout; a count; aliases
 //! field  name; 1 and its path, or 0; type; options; its place among the sortable fields, or -1;
 //!        for TEXT its number and its weight; for TAG its flags and its separator
 //! rule   HASH or JSON; a count; prefixes; for each of filter, language field, score field and payload field 1 and its
 //!        text, or 0; score; language; from version 25 on INDEXALL
+//! scdtype00  2, which means "after the keys"; a count; for each dictionary its name, a count, and words, each with 1.0
 //! ```
 //! All texts except stop words and separators end with a zero byte.
 
@@ -19,19 +21,27 @@ use std::ops::RangeInclusive;
 
 pub(super) use self::read::read;
 pub(super) use self::write::write;
+use crate::types::rdb::module_data;
 
+/// The AUX field with the stored form of the versions.
+pub(super) const VERSIONS_FIELD: &[u8] = b"cairn-index-versions";
 const NAME: &[u8; 9] = b"ft_index0";
 /// RediSearch 2.8 and all later releases read this version.
 const WRITTEN_VERSION: u8 = 23;
 const READ_VERSIONS: RangeInclusive<u8> = 18..=26;
 const VERSION_WITH_INDEX_ALL: u8 = 25;
+const DICTIONARIES_NAME: &[u8; 9] = b"scdtype00";
+const DICTIONARIES_VERSION: u8 = 1;
 const BEFORE_KEYS: u64 = 1;
+const AFTER_KEYS: u64 = 2;
 /// The timeout of an index without TEMPORARY.
 const NO_TIMEOUT: u64 = -1000_i64 as u64;
 
-/// Returns true for the id of the data, in any version.
+const DICTIONARIES_ID: u64 = module_data::id(DICTIONARIES_NAME, DICTIONARIES_VERSION);
+
+/// Returns true for the id of the dictionaries, and for that of the indexes in any version.
 pub(super) fn has_id(id: u64) -> bool {
-    id >> 10 == const { crate::types::rdb::module_data::id(NAME, 0) >> 10 }
+    id == DICTIONARIES_ID || id >> 10 == const { module_data::id(NAME, 0) >> 10 }
 }
 
 mod index_flag {

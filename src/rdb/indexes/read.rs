@@ -3,9 +3,11 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use cairn_search::{Definition, NamedDefinition};
+use cairn_search::{Definition, Dictionary, Item, NamedDefinition, Synonyms};
 
-use super::{LANGUAGES, READ_VERSIONS, VERSION_WITH_INDEX_ALL, field_option, field_type, index_flag, tag_flag};
+use super::{
+    DICTIONARIES_ID, LANGUAGES, READ_VERSIONS, VERSION_WITH_INDEX_ALL, field_option, field_type, index_flag, tag_flag,
+};
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::RdbError;
 use crate::types::rdb::module_data::{self, ModuleItem};
@@ -14,9 +16,10 @@ use crate::types::rdb::module_data::{self, ModuleItem};
 const BYTES_MAX: usize = 1 << 30;
 
 /// Reads the data after its id. Returns `None` if it has a version or an option that Cairn lacks.
-pub fn read<R: Read>(source: &mut ChecksumReader<R>, id: u64) -> Result<Option<Vec<NamedDefinition>>, RdbError> {
+pub fn read<R: Read>(source: &mut ChecksumReader<R>, id: u64) -> Result<Option<Vec<Item>>, RdbError> {
     let (version, items) = (module_data::version(id), module_data::read_items(source, BYTES_MAX)?);
-    Ok(items.and_then(|items| Items { rest: items.into_iter(), version }.all()))
+    let read = if id == DICTIONARIES_ID { Items::dictionary } else { Items::index };
+    Ok(items.and_then(|items| Items { rest: items.into_iter(), version }.all(read)))
 }
 
 struct Items {
@@ -69,15 +72,21 @@ impl Items {
         (0..self.integer()?).map(|_| read(self)).collect()
     }
 
-    fn all(mut self) -> Option<Vec<NamedDefinition>> {
+    fn all(mut self, read: fn(&mut Items) -> Option<Item>) -> Option<Vec<Item>> {
         self.integer()?;
-        let indexes = self.list(Items::index)?;
-        self.rest.all(|item| item == ModuleItem::Integer(0)).then_some(indexes)
+        let mut items = if self.rest.len() == 0 { Vec::new() } else { self.list(read)? };
+        items.retain(|item| !matches!(item, Item::Dictionary(dictionary) if dictionary.words.is_empty()));
+        self.rest.all(|item| item == ModuleItem::Integer(0)).then_some(items)
     }
 
-    fn index(&mut self) -> Option<NamedDefinition> {
+    fn dictionary(&mut self) -> Option<Item> {
+        let (name, words) = (self.text()?, self.list(|items| items.text().filter(|_| items.double().is_some()))?);
+        Some(Item::Dictionary(Dictionary { name, words: words.into_iter().collect() }))
+    }
+
+    fn index(&mut self) -> Option<Item> {
         let (name, flags) = (self.text()?, self.integer()?);
-        if !READ_VERSIONS.contains(&self.version) || flags & (index_flag::SYNONYMS | index_flag::TEMPORARY) != 0 {
+        if !READ_VERSIONS.contains(&self.version) || flags & index_flag::TEMPORARY != 0 {
             return None;
         }
         let (mut arguments, mut schema) = (Arguments::default(), Arguments::default());
@@ -96,11 +105,18 @@ impl Items {
         if has(index_flag::STOP_WORDS) {
             arguments.add_list("STOPWORDS", self.list(Items::bytes)?);
         }
+        let mut synonyms = Synonyms::default();
+        if has(index_flag::SYNONYMS) {
+            for (word, groups) in self.list(|items| Some((items.text()?, items.list(Items::text)?)))? {
+                groups.iter().for_each(|group| synonyms.add(group, &word));
+            }
+        }
         let (_timeout, aliases) = (self.integer()?, self.list(Items::text)?);
         arguments.add("SCHEMA");
         arguments.0.extend(schema.0);
         let definition = Arc::new(Definition::parse(arguments.0).ok()?);
-        Some(NamedDefinition { name, aliases: aliases.into_iter().collect(), definition })
+        let (aliases, synonyms) = (aliases.into_iter().collect(), Arc::new(synonyms));
+        Some(Item::Index(NamedDefinition { name, aliases, definition, synonyms }))
     }
 
     fn field(&mut self, schema: &mut Arguments) -> Option<()> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_search::{Definition, NamedDefinition};
+use cairn_search::{Definition, Dictionary, Item, NamedDefinition, Synonyms};
 
 use crate::base::random::Rng;
 use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbWriteOptions, RdbWriter};
@@ -15,35 +15,44 @@ const DEFINITIONS: [&str; 3] = [
      MAXTEXTFIELDS SKIPINITIALSCAN STOPWORDS 0 SCHEMA $.n AS n NUMERIC $.tags[*] TAG SORTABLE",
 ];
 
-fn samples() -> Vec<NamedDefinition> {
-    let named = |(number, text): (u8, &str)| NamedDefinition {
-        name: vec![b'i', number],
-        aliases: (0..number).map(|alias| vec![number, alias]).collect(),
-        definition: Arc::new(Definition::parse(text.split(' ').map(|word| word.into()).collect()).unwrap()),
+fn samples() -> Vec<Item> {
+    let index = |(number, text): (u8, &str)| {
+        let mut synonyms = Synonyms::default();
+        (0..2 * number).for_each(|word| synonyms.add(&[b'g', word % 3], &[b'w', word / 2]));
+        Item::Index(NamedDefinition {
+            name: vec![b'i', number],
+            aliases: (0..number).map(|alias| vec![number, alias]).collect(),
+            definition: Arc::new(Definition::parse(text.split(' ').map(|word| word.into()).collect()).unwrap()),
+            synonyms: Arc::new(synonyms),
+        })
     };
-    (0..).zip(DEFINITIONS).map(named).collect()
+    let dictionary = Dictionary { name: b"d".to_vec(), words: [b"One".to_vec(), b"two".to_vec()].into() };
+    (0..).zip(DEFINITIONS).map(index).chain([Item::Dictionary(dictionary)]).collect()
 }
 
-fn file_of(indexes: &[NamedDefinition]) -> Vec<u8> {
+fn file_of(indexes: &[Item]) -> Vec<u8> {
     let options = RdbWriteOptions { checksum: false, compression: false, ..RdbWriteOptions::default() };
-    let (mut writer, entries) =
-        (RdbWriter::new(Vec::new(), options).unwrap(), indexes.iter().map(NamedDefinition::encode));
+    let (mut writer, entries) = (RdbWriter::new(Vec::new(), options).unwrap(), indexes.iter().map(Item::encode));
     writer.write_catalog(entries.collect::<Vec<_>>().iter().map(Vec::as_slice)).unwrap();
     writer.finish().unwrap()
 }
 
-fn read(file: &[u8]) -> Option<Vec<NamedDefinition>> {
+fn read(file: &[u8]) -> Option<Vec<Item>> {
     let (mut reader, mut indexes) = (RdbReader::new(file, RdbReadOptions::default()).ok()?, Vec::new());
     while let RdbEvent::CatalogItem(entry) = reader.next().ok()? {
-        indexes.extend(NamedDefinition::decode(entry));
+        indexes.extend(Item::decode(entry));
     }
     Some(indexes)
 }
 
 #[test]
 fn definitions_keep_all_options() {
-    let without_arguments = |index: &NamedDefinition| {
-        (index.name.clone(), index.aliases.clone(), Definition { arguments: Vec::new(), ..(*index.definition).clone() })
+    let without_arguments = |item: &Item| {
+        let mut item = item.clone();
+        if let Item::Index(index) = &mut item {
+            Arc::make_mut(&mut index.definition).arguments.clear();
+        }
+        item
     };
     let (written, found) = (samples(), read(&file_of(&samples())).unwrap());
     assert!(written.iter().map(without_arguments).eq(found.iter().map(without_arguments)), "{found:#?}");

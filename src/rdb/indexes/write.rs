@@ -1,11 +1,12 @@
-//! Writes definitions as `ft_index0`.
+//! Writes definitions as `ft_index0`, and dictionaries as `scdtype00`.
 
 use std::io::{self, Write};
 
-use cairn_search::{Definition, Field, FieldKind, NamedDefinition, Sorting};
+use cairn_search::{Definition, Dictionary, Field, FieldKind, Item, NamedDefinition, Sorting};
 
 use super::{
-    BEFORE_KEYS, LANGUAGES, NAME, NO_TIMEOUT, WRITTEN_VERSION, field_option, field_type, index_flag, tag_flag,
+    AFTER_KEYS, BEFORE_KEYS, DICTIONARIES_ID, LANGUAGES, NAME, NO_TIMEOUT, WRITTEN_VERSION, field_option, field_type,
+    index_flag, tag_flag,
 };
 use crate::types::rdb::format::opcode;
 use crate::types::rdb::module_data::{self, tag};
@@ -14,14 +15,24 @@ use crate::types::rdb::primitives::RdbEncoder;
 /// With more text fields, Redis needs [`index_flag::MANY_TEXT_FIELDS`].
 const FEW_TEXT_FIELDS_MAX: usize = 32;
 
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, indexes: &[NamedDefinition]) -> io::Result<()> {
-    encoder.write_byte(opcode::MODULE_AUX)?;
-    encoder.write_length(const { module_data::id(NAME, WRITTEN_VERSION) })?;
-    let mut items = Items(encoder);
-    items.unsigned(BEFORE_KEYS)?;
-    items.unsigned(indexes.len() as u64)?;
-    indexes.iter().try_for_each(|index| items.index(index))?;
-    encoder.write_length(tag::END)
+/// Redis also accepts the dictionaries before the keys.
+pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, all: &[Item]) -> io::Result<()> {
+    let (indexes, dictionaries): (Vec<&Item>, _) = all.iter().partition(|item| matches!(item, Item::Index(_)));
+    let parts =
+        [(module_data::id(NAME, WRITTEN_VERSION), BEFORE_KEYS, indexes), (DICTIONARIES_ID, AFTER_KEYS, dictionaries)];
+    for (id, place, part) in parts.into_iter().filter(|(_, _, part)| !part.is_empty()) {
+        encoder.write_byte(opcode::MODULE_AUX)?;
+        encoder.write_length(id)?;
+        let mut items = Items(encoder);
+        items.unsigned(place)?;
+        items.unsigned(part.len() as u64)?;
+        part.into_iter().try_for_each(|item| match item {
+            Item::Index(index) => items.index(index),
+            Item::Dictionary(dictionary) => items.dictionary(dictionary),
+        })?;
+        encoder.write_length(tag::END)?;
+    }
+    Ok(())
 }
 
 struct Items<'e, W>(&'e mut RdbEncoder<W>);
@@ -72,15 +83,30 @@ impl<W: Write> Items<'_, W> {
         text.map_or(Ok(()), |text| self.text(text))
     }
 
-    fn index(&mut self, NamedDefinition { name, aliases, definition }: &NamedDefinition) -> io::Result<()> {
+    fn dictionary(&mut self, Dictionary { name, words }: &Dictionary) -> io::Result<()> {
         self.text(name)?;
-        self.unsigned(flags_of(definition))?;
+        self.unsigned(words.len() as u64)?;
+        words.iter().try_for_each(|word| self.text(word).and_then(|()| self.double(1.0)))
+    }
+
+    fn index(&mut self, NamedDefinition { name, aliases, definition, synonyms }: &NamedDefinition) -> io::Result<()> {
+        let has_synonyms = synonyms.words().len() > 0;
+        self.text(name)?;
+        self.unsigned(flags_of(definition) | bits([(has_synonyms, index_flag::SYNONYMS)]))?;
         self.unsigned(definition.fields.len() as u64)?;
         (0..definition.fields.len()).try_for_each(|at| self.field(&definition.fields[at], &definition.fields[..at]))?;
         self.rule(definition)?;
         if let Some(words) = &definition.stop_words {
             self.unsigned(words.len() as u64)?;
             words.iter().try_for_each(|word| self.bytes(word))?;
+        }
+        if has_synonyms {
+            self.unsigned(synonyms.words().len() as u64)?;
+        }
+        for (word, groups) in synonyms.words() {
+            self.text(word)?;
+            self.unsigned(groups.len() as u64)?;
+            groups.iter().try_for_each(|group| self.text(group))?;
         }
         self.unsigned(NO_TIMEOUT)?;
         self.unsigned(aliases.len() as u64)?;

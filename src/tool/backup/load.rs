@@ -146,10 +146,7 @@ fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: 
     let is_kept_out =
         Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
     if existing.is_err() || is_kept_out {
-        Err(format!(
-            "{address} or one of its replicas cannot hold the index \"{}\". See docs/search.md.",
-            name.escape_ascii()
-        ))
+        Err(format!("{address} or one of its replicas cannot hold {name}. See docs/search.md."))
     } else if old_data == OldData::Refuse && !Client::items(&existing?).is_empty() {
         Err(format!("{address} has indexes. To remove all data first, add --replace."))
     } else {
@@ -260,9 +257,9 @@ impl Primary {
     }
 
     fn create_indexes(&mut self, source: &Source) -> Result<(), String> {
-        for index in source.indexes.values() {
+        for item in source.indexes.values() {
             run_with_retries(&mut self.client, &[b"SELECT", b"0"])?;
-            index.commands("FT.CREATE").try_for_each(|command| run_with_retries(&mut self.client, &command))?;
+            item.commands("FT.CREATE").iter().try_for_each(|command| run_with_retries(&mut self.client, command))?;
         }
         Ok(())
     }

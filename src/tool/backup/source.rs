@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use cairn_search::NamedDefinition;
+use cairn_search::{Definitions, Item, ItemName};
 use serde_json::Value;
 
 use super::manifest::{self, HashedFile, Manifest, Part};
@@ -46,7 +46,7 @@ pub(super) struct Source {
     /// The code of each function library, by its name.
     pub libraries: BTreeMap<String, Vec<u8>>,
     /// The indexes by their names. The first file wins.
-    pub indexes: BTreeMap<Vec<u8>, NamedDefinition>,
+    pub indexes: BTreeMap<ItemName, Item>,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
 }
@@ -81,10 +81,12 @@ impl Source {
                 empty_count += 1;
                 Ok(())
             }
-            RdbEvent::CatalogItem(entry) if let Some(index) = NamedDefinition::decode(entry) => {
-                self.indexes.entry(index.name.clone()).or_insert(index);
+            RdbEvent::CatalogItem(entry) if let Some(item) = Item::decode(entry) => {
+                self.indexes.entry(item.name()).or_insert(item);
                 Ok(())
             }
+            // A restore gives the indexes new versions.
+            RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => Ok(()),
             RdbEvent::CatalogItem(code) => self.add_library(code),
             _ => Ok(()),
         })?;

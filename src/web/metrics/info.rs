@@ -87,6 +87,8 @@ impl<'t> Info<'t> {
                 // redis_exporter always uses this name for the fourth item of the line.
                 out.add("redis_db_keys_cached", &[("db", field)], item_number(value, "subexpiry"));
                 out.add("redis_db_avg_ttl_seconds", &[("db", field)], item_number(value, "avg_ttl") / 1e3);
+            } else if is_numbered(field, "search_index") {
+                add_index(out, value);
             } else if is_numbered(field, "slave") {
                 self.add_replica(out, value);
             } else if let Some((number, name)) = parse_number(value).zip(metric_name(field)) {
@@ -132,6 +134,20 @@ impl<'t> Info<'t> {
         out.add("redis_connected_slave_lag_seconds", &labels, item_number(text, "lag"));
         out.add("redis_connected_slave_offset_bytes", &labels, offset);
         out.add("cairn_replica_lag_bytes", &labels, (self.number("master_repl_offset") - offset).max(0.0));
+    }
+}
+
+fn add_index(out: &mut Exposition, text: &str) {
+    let labels = [("index", item(text, ',', "name"))];
+    for (metric, name, divisor) in [
+        ("cairn_index_documents", "documents", 1.0),
+        ("cairn_index_memory_bytes", "memory", 1.0),
+        ("cairn_index_failures_total", "failures", 1.0),
+        ("cairn_index_progress_ratio", "progress", 1.0),
+        ("cairn_index_queries_total", "queries", 1.0),
+        ("cairn_index_query_seconds_total", "query_usec", 1e6),
+    ] {
+        out.add(metric, &labels, item_number(text, name) / divisor);
     }
 }
 

@@ -287,7 +287,13 @@ impl Builder<'_> {
             }
             _ => return Err(Error::UnknownProperty(name.into())),
         };
-        self.define(name, [column; 2], true);
+        // After LOAD *, the reply has the stored text of a number, which can have more digits.
+        let stored = self.definition.find_field(name).map(|at| &self.definition.fields[at]);
+        let shown = match stored.filter(|field| has_whole && field.kind == FieldKind::Numeric) {
+            Some(field) => self.source(Source::First(field.identifier.clone()))?,
+            None => column,
+        };
+        self.define(name, [column, shown], true);
         Ok(column)
     }
 

@@ -1,14 +1,16 @@
 //! The definition of an index: which keys it covers, and its fields. Its stored form is its arguments of FT.CREATE.
 
 mod filter;
-mod named;
+mod item;
 mod parse;
 mod set;
+mod synonyms;
 
 use std::collections::BTreeSet;
 
-pub use self::named::NamedDefinition;
+pub use self::item::{Dictionary, Item, ItemName, NamedDefinition};
 pub use self::set::{Change, Definitions, Version};
+pub use self::synonyms::Synonyms;
 use crate::expression::Expression;
 use crate::text::Language;
 
@@ -131,6 +133,16 @@ impl Definition {
     /// Returns the index of a field in `fields`.
     pub fn find_field(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
+    }
+
+    /// Returns a hash of the keys and fields that the index covers. It does not depend on the form of the arguments.
+    pub fn fingerprint(&self) -> u64 {
+        let of_fields =
+            self.fields.iter().flat_map(|field| [&field.identifier[..], &field.name, field.kind.name().as_bytes()]);
+        let of_keys = self.prefixes.iter().map(Vec::as_slice).chain(self.filter.iter().map(Expression::text));
+        of_keys
+            .chain(of_fields)
+            .fold(self.key_type as u64, |hash, text| xxhash_rust::xxh3::xxh3_64_with_seed(text, hash))
     }
 
     /// The word must be in lower case.

@@ -1,10 +1,11 @@
-//! The definitions of all indexes of a server. In a cluster, each name also has a [`Version`].
+//! All indexes and dictionaries of a server. In a cluster, each name also has a [`Version`].
 //!
 //! Nodes exchange their definitions, and keep the highest version of each name. So they agree in the end, in any order
 //! of the messages. A removed index keeps its version, so that an older definition cannot bring it back.
 //!
 //! ```text
-//! stored versions  "#!versions 1\n"; a list of names, each with its version. See `wire.rs`
+//! stored versions  "#!versions 1\n"; a list. For each name: 0 for an index or 1 for a dictionary; the name; its
+//!                  version. See `wire.rs`
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::NamedDefinition;
+use super::{Dictionary, Item, ItemName, NamedDefinition};
 use crate::wire::{Decoder, Encoder};
 
 const VERSIONS_START: &[u8] = b"#!versions 1\n";
@@ -40,52 +41,64 @@ impl Version {
     }
 }
 
-/// A new definition for a name, or `None` to remove the index.
-pub type Change = (Vec<u8>, Option<NamedDefinition>);
+/// A new item for a name, or `None` to remove it.
+pub type Change = (ItemName, Option<Item>);
 
 #[derive(Debug)]
 struct Stored {
-    named: NamedDefinition,
-    item: Vec<u8>,
+    item: Item,
+    bytes: Vec<u8>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Entry {
     version: Version,
-    index: Option<Arc<Stored>>,
+    stored: Option<Arc<Stored>>,
 }
 
 impl Entry {
-    fn new(version: Version, named: Option<NamedDefinition>) -> Entry {
-        Entry { version, index: named.map(|named| Arc::new(Stored { item: named.encode(), named })) }
+    fn new(version: Version, item: Option<Item>) -> Entry {
+        Entry { version, stored: item.map(|item| Arc::new(Stored { bytes: item.encode(), item })) }
     }
 
-    fn named(&self) -> Option<&NamedDefinition> {
-        self.index.as_ref().map(|index| &index.named)
+    fn item(&self) -> Option<&Item> {
+        self.stored.as_ref().map(|stored| &stored.item)
     }
 }
 
 /// A clone shares the definitions.
 #[derive(Clone, Debug, Default)]
 pub struct Definitions {
-    entries: BTreeMap<Vec<u8>, Entry>,
+    entries: BTreeMap<ItemName, Entry>,
     /// The stored form of the versions. `None` if all are the default.
     versions_item: Option<Arc<[u8]>>,
 }
 
 impl Definitions {
-    /// Returns true if there are neither indexes nor removed names.
+    /// Returns true if there are neither items nor removed names.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Iterates in the order of the names.
+    pub fn items(&self) -> impl Iterator<Item = &Item> {
+        self.entries.values().filter_map(Entry::item)
+    }
+
+    pub fn item(&self, name: &ItemName) -> Option<&Item> {
+        self.entries.get(name)?.item()
+    }
+
+    /// Iterates over the indexes, in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = &NamedDefinition> {
-        self.entries.values().filter_map(Entry::named)
+        self.items().map_while(|item| if let Item::Index(index) = item { Some(index) } else { None })
     }
 
     pub fn get(&self, name: &[u8]) -> Option<&NamedDefinition> {
-        self.entries.get(name)?.named()
+        if let Item::Index(index) = self.item(&ItemName::Index(name.to_vec()))? { Some(index) } else { None }
+    }
+
+    pub fn dictionary(&self, name: &[u8]) -> Option<&Dictionary> {
+        if let Item::Dictionary(found) = self.item(&ItemName::Dictionary(name.to_vec()))? { Some(found) } else { None }
     }
 
     pub fn with_alias(&self, alias: &[u8]) -> Option<&NamedDefinition> {
@@ -98,15 +111,15 @@ impl Definitions {
     }
 
     /// Returns `None` for an unknown name.
-    pub fn version(&self, name: &[u8]) -> Option<Version> {
+    pub fn version(&self, name: &ItemName) -> Option<Version> {
         self.entries.get(name).map(|entry| entry.version)
     }
 
     /// Makes changes without versions, as on a single server.
     pub fn apply(&mut self, changes: impl IntoIterator<Item = Change>) {
-        for (name, named) in changes {
-            match named {
-                Some(_) => self.entries.insert(name, Entry::new(Version::default(), named)),
+        for (name, item) in changes {
+            match item {
+                Some(_) => self.entries.insert(name, Entry::new(Version::default(), item)),
                 None => self.entries.remove(&name),
             };
         }
@@ -115,23 +128,23 @@ impl Definitions {
         }
     }
 
-    /// Returns the changes that remove all indexes.
+    /// Returns the changes that remove all items.
     pub fn removals(&self) -> Vec<Change> {
-        self.iter().map(|index| (index.name.clone(), None)).collect()
+        self.items().map(|item| (item.name(), None)).collect()
     }
 
     // ---- the exchange between nodes -------------------------------------------------------------------------------
 
     /// Returns the changes with versions above the present ones, for [`Definitions::merge`].
     pub fn with_new_versions(&self, changes: Vec<Change>, unix_ms: u64, random: u64) -> Definitions {
-        let entry = |(name, named): Change| {
+        let entry = |(name, item): Change| {
             let counter = self.version(&name).unwrap_or_default().counter.saturating_add(1).max(unix_ms);
-            (name, Entry::new(Version { counter, tie_breaker: random }, named))
+            (name, Entry::new(Version { counter, tie_breaker: random }, item))
         };
         Definitions::of(changes.into_iter().map(entry).collect())
     }
 
-    fn of(entries: BTreeMap<Vec<u8>, Entry>) -> Definitions {
+    fn of(entries: BTreeMap<ItemName, Entry>) -> Definitions {
         let mut definitions = Definitions { entries, versions_item: None };
         definitions.after_new_versions();
         definitions
@@ -143,14 +156,16 @@ impl Definitions {
         Definitions::of(newer.map(|(name, entry)| (name.clone(), entry.clone())).collect())
     }
 
-    /// Takes the newer versions of `other`. If only the aliases of an index differ, it keeps its [`Arc`] of the definition.
+    /// Takes the newer versions of `other`. An index with the same arguments keeps the [`Arc`] of its definition.
     pub fn merge(&mut self, other: &Definitions) {
         for (name, entry) in other.newer_than(self).entries {
-            let entry = match (self.get(&name), entry.named()) {
-                (Some(old), Some(new)) if old.definition.arguments == new.definition.arguments => Entry::new(
-                    entry.version,
-                    Some(NamedDefinition { definition: old.definition.clone(), ..new.clone() }),
-                ),
+            let entry = match (self.item(&name), entry.item()) {
+                (Some(Item::Index(old)), Some(Item::Index(new)))
+                    if old.definition.arguments == new.definition.arguments =>
+                {
+                    let kept = NamedDefinition { definition: old.definition.clone(), ..new.clone() };
+                    Entry::new(entry.version, Some(Item::Index(kept)))
+                }
                 _ => entry,
             };
             self.entries.insert(name, entry);
@@ -159,19 +174,22 @@ impl Definitions {
     }
 
     /// Iterates over all names, also the removed ones.
-    pub fn changes(&self) -> impl Iterator<Item = (&[u8], Option<&NamedDefinition>)> {
-        self.entries.iter().map(|(name, entry)| (&name[..], entry.named()))
+    pub fn changes(&self) -> impl Iterator<Item = (&ItemName, Option<&Item>)> {
+        self.entries.iter().map(|(name, entry)| (name, entry.item()))
     }
 
     /// Returns a hash of the names and their versions.
     pub fn digest(&self) -> u64 {
         let of_versions = xxh3_64_with_seed(self.versions_item.as_deref().unwrap_or_default(), 0);
-        self.entries.keys().fold(of_versions, |digest, name| xxh3_64_with_seed(name, digest))
+        self.entries
+            .keys()
+            .map(parts_of)
+            .fold(of_versions, |digest, (kind, name)| xxh3_64_with_seed(name, digest ^ kind))
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        encoder.list(self.items(), Encoder::bytes);
+        encoder.list(self.stored_forms(), Encoder::bytes);
         encoder.finish()
     }
 
@@ -182,16 +200,18 @@ impl Definitions {
     }
 
     fn after_new_versions(&mut self) {
-        let removed = self.entries.values().filter(|entry| entry.index.is_none());
+        let removed = self.entries.values().filter(|entry| entry.stored.is_none());
         let mut versions: Vec<Version> = removed.map(|entry| entry.version).collect();
         if let Some(excess) = versions.len().checked_sub(REMOVED_NAMES_MAX) {
             let oldest_kept = *versions.select_nth_unstable(excess).1;
-            self.entries.retain(|_, entry| entry.index.is_some() || entry.version >= oldest_kept);
+            self.entries.retain(|_, entry| entry.stored.is_some() || entry.version >= oldest_kept);
         }
         let mut versioned = self.entries.iter().filter(|(_, entry)| entry.version != Version::default()).peekable();
         self.versions_item = versioned.peek().is_some().then(|| {
             let mut encoder = Encoder::default();
             encoder.list(versioned, |encoder, (name, entry)| {
+                let (kind, name) = parts_of(name);
+                encoder.number(kind);
                 encoder.bytes(name);
                 entry.version.encode(encoder);
             });
@@ -201,33 +221,45 @@ impl Definitions {
 
     // ---- the stored form ------------------------------------------------------------------------------------------
 
-    /// Returns the stored form of each index, and then that of the versions.
-    pub fn items(&self) -> impl Iterator<Item = &[u8]> {
-        let indexes = self.entries.values().filter_map(|entry| Some(&entry.index.as_ref()?.item[..]));
-        indexes.chain(self.versions_item.as_deref())
+    /// Returns the stored form of each item, and then that of the versions.
+    pub fn stored_forms(&self) -> impl Iterator<Item = &[u8]> {
+        let items = self.entries.values().filter_map(|entry| Some(&entry.stored.as_ref()?.bytes[..]));
+        items.chain(self.versions_item.as_deref())
     }
 
-    /// Returns true if the bytes begin like one of the [`Definitions::items`].
-    pub fn is_item(bytes: &[u8]) -> bool {
-        NamedDefinition::is_encoded(bytes) || bytes.starts_with(VERSIONS_START)
+    /// Returns true if the bytes begin like one of the [`Definitions::stored_forms`].
+    pub fn is_stored_form(bytes: &[u8]) -> bool {
+        Item::is_encoded(bytes) || bytes.starts_with(VERSIONS_START)
     }
 
-    /// Adds one of the [`Definitions::items`], which can have any order. Returns `None` if it is damaged, or if it has an
-    /// option that this version lacks.
+    /// Adds one of the [`Definitions::stored_forms`], which can have any order. Returns `None` if it is damaged, or if it
+    /// has an option that this version lacks.
     #[must_use]
-    pub fn load(&mut self, item: &[u8]) -> Option<()> {
-        let Some(versions) = item.strip_prefix(VERSIONS_START) else {
-            let named = NamedDefinition::decode(item)?;
-            let entry = self.entries.entry(named.name.clone()).or_default();
-            *entry = Entry::new(entry.version, Some(named));
+    pub fn load(&mut self, bytes: &[u8]) -> Option<()> {
+        let Some(versions) = bytes.strip_prefix(VERSIONS_START) else {
+            let item = Item::decode(bytes)?;
+            let entry = self.entries.entry(item.name()).or_default();
+            *entry = Entry::new(entry.version, Some(item));
             return Some(());
         };
         let read = |decoder: &mut Decoder<'_>| {
-            Some((decoder.bytes()?.to_vec(), Version::decode(decoder).filter(|it| *it != Version::default())?))
+            let name = match (decoder.number()?, decoder.bytes()?.to_vec()) {
+                (0, name) => ItemName::Index(name),
+                (1, name) => ItemName::Dictionary(name),
+                _ => return None,
+            };
+            Some((name, Version::decode(decoder).filter(|version| *version != Version::default())?))
         };
         let versions: Vec<_> = Decoder::read_all(versions, |decoder| decoder.list(read))?;
         versions.into_iter().for_each(|(name, version)| self.entries.entry(name).or_default().version = version);
         self.after_new_versions();
         Some(())
+    }
+}
+
+fn parts_of(name: &ItemName) -> (u64, &[u8]) {
+    match name {
+        ItemName::Index(name) => (0, name),
+        ItemName::Dictionary(name) => (1, name),
     }
 }

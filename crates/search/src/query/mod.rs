@@ -1,12 +1,14 @@
 //! A parsed query. Its parameters are replaced by their values, and its names of fields by their numbers.
 
+mod explain;
 mod lexer;
 mod operands;
 mod parser;
 
 use std::ops::Bound;
 
-use crate::definition::{Definition, FieldKind, FieldSet};
+pub(crate) use self::operands::PATTERN_BYTES_MAX;
+use crate::definition::{Definition, FieldKind, FieldSet, Synonyms};
 use crate::error::QueryError;
 use crate::geo::Circle;
 use crate::text::{Language, Pattern};
@@ -37,6 +39,7 @@ pub struct QueryOptions<'a> {
     pub is_in_order: bool,
     /// INFIELDS: the names of the text fields to search. If none of them is a text field, all are searched.
     pub text_fields: &'a [&'a [u8]],
+    pub synonyms: Option<&'a Synonyms>,
 }
 
 /// A parsed query. It is valid only for the definition with which it was parsed.
@@ -59,6 +62,32 @@ impl Query {
         };
         Query { root }
     }
+
+    /// Returns the whole words of the query, in their order.
+    pub fn words(&self) -> Vec<Word> {
+        let mut words = Vec::new();
+        self.root.visit(&mut |kind| {
+            if let Kind::Word { word, fields, .. } = kind {
+                words.push(Word { text: word.clone(), fields: *fields });
+            }
+            true
+        });
+        words
+    }
+}
+
+/// A word of a query, in lower case.
+#[derive(Clone, Debug)]
+pub struct Word {
+    pub text: Vec<u8>,
+    pub(crate) fields: FieldSet,
+}
+
+impl Word {
+    /// Returns true if at most `distance` characters must be inserted, removed or replaced to get `other`.
+    pub fn is_near(&self, other: &[u8], distance: usize) -> bool {
+        Pattern::fuzzy(&self.text, distance).matches(other, &crate::meter::Meter::new(&|| false)) == Ok(true)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +95,20 @@ pub(crate) struct Node {
     pub kind: Kind,
     /// A factor for the score.
     pub weight: f64,
+}
+
+impl Node {
+    /// Visits this node. If `visit` returns true, goes on with its children.
+    pub fn visit<'n>(&'n self, visit: &mut impl FnMut(&'n Kind) -> bool) {
+        let children = match &self.kind {
+            Kind::And { children, .. } | Kind::Or(children) => &children[..],
+            Kind::Not(child) | Kind::Optional(child) => std::slice::from_ref(&**child),
+            _ => &[],
+        };
+        if visit(&self.kind) {
+            children.iter().for_each(|child| child.visit(visit));
+        }
+    }
 }
 
 impl From<Kind> for Node {

@@ -19,7 +19,7 @@ use crate::text::{Pattern, can_be_escaped, for_each_word, to_lower_case, unescap
 
 const FUZZY_DISTANCE_MAX: usize = 3;
 /// The time to compare a wildcard or a fuzzy word with each term grows with its length.
-const PATTERN_BYTES_MAX: usize = 256;
+pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
 impl<'a> Parser<'a> {
     fn parameter(&self, name: &[u8]) -> Result<&'a [u8], QueryError> {
@@ -101,8 +101,19 @@ impl<'a> Parser<'a> {
         Ok(match token {
             Token::Term(Term::Word(_)) if !self.options.keeps_stop_words && self.definition.is_stop_word(&word) => None,
             Token::Term(Term::Number(_)) => Some(self.exact_word(word)),
-            _ => Some(self.word_with_stems(word)),
+            _ => Some(self.word_with_synonyms(word)?),
         })
+    }
+
+    fn word_with_synonyms(&mut self, word: Vec<u8>) -> Result<Node, QueryError> {
+        let known = self.options.synonyms.filter(|_| !self.options.is_verbatim);
+        let synonyms = known.map(|synonyms| synonyms.of(&word)).unwrap_or_default();
+        let mut nodes = vec![self.word_with_stems(word)];
+        for synonym in synonyms {
+            self.count_operand(synonym.len())?;
+            nodes.push(self.exact_word(synonym.to_vec()));
+        }
+        Ok(if nodes.len() == 1 { nodes.remove(0) } else { Kind::Or(nodes).into() })
     }
 
     /// In the first dialect, words that follow each other bind tighter than any operator. A stop word ends them, and so

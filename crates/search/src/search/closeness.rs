@@ -60,6 +60,41 @@ pub fn retain_close(
     Ok(())
 }
 
+/// Divides each score by the distance between the words of `root`, as the old scorers of Redis do. This distance is the
+/// length of a vector with the smallest gap between each child and the next one, rounded down.
+pub fn divide_by_distance(
+    selector: Selector<'_, '_>,
+    root: &Step<'_>,
+    documents: &[u32],
+    scores: &mut [f64],
+) -> Result<(), QueryError> {
+    let (StepKind::And(children, _) | StepKind::Or(children)) = &root.kind else { return Ok(()) };
+    let without_gaps = if let StepKind::And(..) = root.kind { children.len() - 1 } else { 1 };
+    for (documents, scores) in documents.chunks(DOCUMENTS_PER_ROUND).zip(scores.chunks_mut(DOCUMENTS_PER_ROUND)) {
+        let (mut squares, mut previous) = (vec![0.0; documents.len()], vec![Vec::new(); documents.len()]);
+        for child in children {
+            let mut occurrences = Vec::new();
+            add_occurrences(selector, child, &selector.select_of(child, documents)?, &mut occurrences, POSITIONS_MAX)?;
+            selector.context.meter.spend(occurrences.len())?;
+            occurrences.sort();
+            for own in occurrences.chunk_by(|one, other| one.document == other.document) {
+                let index = documents.partition_point(|document| *document < own[0].document);
+                let before: Vec<Occurrence> = std::mem::replace(&mut previous[index], own.to_vec());
+                let gap_of = |one: &Occurrence| {
+                    let next = before.partition_point(|other| other < one);
+                    let neighbours = before.iter().skip(next.saturating_sub(1)).take(2);
+                    neighbours.map(|other| other.position.abs_diff(one.position)).min()
+                };
+                squares[index] += f64::from(own.iter().filter_map(gap_of).min().unwrap_or(0)).powi(2);
+            }
+        }
+        for (score, square) in scores.iter_mut().zip(squares) {
+            *score /= if square > 0.0 { square.sqrt().floor() } else { without_gaps.max(1) as f64 };
+        }
+    }
+    Ok(())
+}
+
 /// Appends the words of `step` in documents that match it. Fails if `out` gets longer than `room`.
 fn add_occurrences(
     selector: Selector<'_, '_>,

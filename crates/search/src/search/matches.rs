@@ -1,12 +1,14 @@
 //! All matches of a query, with access to the columns of their segments.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::{Hit, SortValue};
 use crate::error::QueryError;
 use crate::meter::Meter;
+use crate::query::{PATTERN_BYTES_MAX, Word};
 use crate::segment::{Inverted, Segment};
+use crate::text::{Pattern, STEM_MARK};
 
 pub(super) struct SegmentMatches<'s> {
     pub segment: &'s Segment,
@@ -67,6 +69,33 @@ impl<'s> Matches<'s> {
                 meter.spend(64 + postings.len())?;
                 postings.for_each(|posting| is_used = is_used || documents.binary_search(&posting.document()).is_ok());
                 found.extend(is_used.then(|| tags.term(index)));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the words within a Levenshtein distance, each with the number of matches that have it.
+    pub fn words_near(
+        &self,
+        word: &Word,
+        distance: usize,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<BTreeMap<&'s [u8], u64>, QueryError> {
+        if word.text.len() > PATTERN_BYTES_MAX {
+            return Err(QueryError::TooMany(PATTERN_BYTES_MAX, "bytes in a word to check"));
+        }
+        let (meter, pattern, mut found) =
+            (Meter::new(must_stop), Pattern::fuzzy(&word.text, distance), BTreeMap::new());
+        for SegmentMatches { inverted, documents, .. } in &self.0 {
+            for index in inverted.words.with_prefix(&[STEM_MARK]).end..inverted.words.len() {
+                if pattern.matches(inverted.words.term(index), &meter)? {
+                    meter.spend(inverted.words.postings(index).len())?;
+                    inverted.words.postings(index).for_each_of(documents, |_, posting| {
+                        if inverted.field_sets[posting.field_set() as usize] & word.fields != 0 {
+                            *found.entry(inverted.words.term(index)).or_default() += 1;
+                        }
+                    });
+                }
             }
         }
         Ok(found)

@@ -17,7 +17,7 @@ pub use self::matches::{Match, Matches};
 use self::order::{Candidate, compare, first_by_field};
 pub use self::order::{Order, SortValue};
 use self::plan::{Planner, Step};
-use self::score::Bm25;
+use self::score::Formula;
 use self::select::Selector;
 use self::set::Set;
 use crate::definition::Definition;
@@ -39,9 +39,22 @@ pub enum Scorer {
     Tangent(f64),
     /// Only the score of the document.
     Document,
+    /// TFIDF: frequency times rarity, divided by the highest frequency in the document.
+    TfIdf,
+    /// TFIDF.DOCNORM: frequency times rarity, divided by the length of the document.
+    TfIdfByLength,
+    /// BM25 as in Redis Stack, which ignores the length of the document.
+    OldBm25,
+    /// The sum of the frequencies. A union counts only its best part.
+    DisMax,
 }
 
 impl Scorer {
+    /// Returns true for the scorers of Redis Stack. They also give a score for a numeric filter.
+    fn is_old(self) -> bool {
+        matches!(self, Scorer::TfIdf | Scorer::TfIdfByLength | Scorer::OldBm25 | Scorer::DisMax)
+    }
+
     /// Returns the score for the reply. `highest` is the highest score among all matches.
     fn scale(self, score: f64, highest: f64) -> f64 {
         match self {
@@ -102,10 +115,10 @@ impl<'s> Context<'_, 's> {
 
     /// Returns `None` if each score is 0.
     fn scoring<'p>(&self, root: &'p Step<'s>, scorer: Option<Scorer>) -> Option<Scoring<'p, 's>> {
-        let scorer = scorer.filter(|scorer| *scorer == Scorer::Document || root.has_scores())?;
+        let scorer = scorer.filter(|scorer| *scorer == Scorer::Document || scorer.is_old() || root.has_scores())?;
         let document_count = self.segments.iter().map(|view| view.part.live_count()).sum();
         let total_length = self.segments.iter().map(|view| view.part.live_length(view.inverted)).sum();
-        Some(Scoring { root, bm25: Bm25::new(document_count, total_length), scorer })
+        Some(Scoring { root, formula: Formula::new(scorer, document_count, total_length), scorer })
     }
 
     /// Returns the matches in one segment that are not removed, and that pass the filter.
@@ -122,7 +135,7 @@ impl<'s> Context<'_, 's> {
 /// A query that can score documents.
 struct Scoring<'p, 's> {
     root: &'p Step<'s>,
-    bm25: Bm25,
+    formula: Formula,
     scorer: Scorer,
 }
 
@@ -131,11 +144,20 @@ impl Scoring<'_, '_> {
     fn scores(&self, selector: Selector<'_, '_>, documents: &[u32]) -> Result<Vec<f64>, QueryError> {
         let mut scores = vec![if self.scorer == Scorer::Document { 1.0 } else { 0.0 }; documents.len()];
         if self.scorer != Scorer::Document {
-            self.bm25.add(selector, self.root, 1.0, documents, &mut scores)?;
+            self.formula.add(selector, self.root, 1.0, documents, &mut scores)?;
         }
-        let segment = &selector.segment().part.segment;
-        for (score, document) in scores.iter_mut().zip(documents) {
-            *score *= f64::from(segment.score(*document));
+        if self.scorer.is_old() && self.scorer != Scorer::DisMax {
+            closeness::divide_by_distance(selector, self.root, documents, &mut scores)?;
+        }
+        let (segment, inverted) = (&selector.segment().part.segment, selector.segment().inverted);
+        for (score, &document) in scores.iter_mut().zip(documents) {
+            let own = f64::from(segment.score(document));
+            *score = match self.scorer {
+                Scorer::TfIdf => *score * own / inverted.top_frequency(document).max(1) as f64,
+                Scorer::TfIdfByLength => *score * own / inverted.length(document).max(1) as f64,
+                Scorer::DisMax => *score,
+                _ => *score * own,
+            };
             // Huge weights can give infinity times 0. Adding 0 turns -0 into 0.
             *score = if score.is_nan() { 0.0 } else { *score + 0.0 };
         }

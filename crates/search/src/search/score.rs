@@ -1,5 +1,6 @@
-//! Scores the matches of one segment with BM25. A term adds to the score only if its part of the query matches.
+//! Scores the matches of one segment. A term adds to the score only if its part of the query matches.
 
+use super::Scorer;
 use super::plan::{Step, StepKind, TermsStep};
 use super::select::Selector;
 use crate::error::QueryError;
@@ -10,27 +11,41 @@ const K1: f64 = 1.2_f32 as f64;
 const B: f64 = 0.75;
 
 #[derive(Clone, Copy)]
-pub struct Bm25 {
+pub struct Formula {
+    scorer: Scorer,
     document_count: f64,
+    average_length: f64,
     /// `K1 * B`, divided by the average length of a document.
     length_factor: f64,
 }
 
-impl Bm25 {
-    pub fn new(document_count: usize, total_length: u64) -> Bm25 {
-        let document_count = document_count as f64;
-        Bm25 { document_count, length_factor: K1 * B * document_count / total_length.max(1) as f64 }
+impl Formula {
+    pub fn new(scorer: Scorer, document_count: usize, total_length: u64) -> Formula {
+        let (document_count, total_length) = (document_count as f64, total_length.max(1) as f64);
+        let (average_length, length_factor) = (total_length / document_count, K1 * B * document_count / total_length);
+        Formula { scorer, document_count, average_length, length_factor }
     }
 
     /// Returns the inverse document frequency.
     fn rarity(self, document_count: usize) -> f64 {
-        (1.0 + (self.document_count - document_count as f64 + 0.5) / (document_count as f64 + 0.5)).ln()
+        match self.scorer {
+            Scorer::DisMax => 1.0,
+            _ if self.scorer.is_old() => {
+                (1.0 + (self.document_count + 1.0) / document_count.max(1) as f64).log2().floor()
+            }
+            _ => (1.0 + (self.document_count - document_count as f64 + 0.5) / (document_count as f64 + 0.5)).ln(),
+        }
     }
 
+    /// Returns the effect of a term that occurs so often in a document of this length.
     #[inline(always)]
     fn saturate(self, frequency: u32, length: u64) -> f64 {
-        f64::from(frequency) * (K1 + 1.0)
-            / (f64::from(frequency) + K1 * (1.0 - B) + self.length_factor * length as i64 as f64)
+        let frequency = f64::from(frequency);
+        match self.scorer {
+            Scorer::TfIdf | Scorer::TfIdfByLength | Scorer::DisMax => frequency,
+            Scorer::OldBm25 => frequency / (frequency + K1 * (0.5 + 0.5 * self.average_length)),
+            _ => frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B) + self.length_factor * length as i64 as f64),
+        }
     }
 
     /// Adds `factor` times the score of `step` to the score of each document. Each document must match `step`.
@@ -53,7 +68,7 @@ impl Bm25 {
                     .for_each(|(document, score)| *score += factor * self.saturate(1, length(document)));
                 return Ok(());
             }
-            StepKind::Terms(terms) if terms.is_expansion => {
+            StepKind::Terms(terms) if terms.is_expansion || self.scorer == Scorer::DisMax => {
                 let mut best = vec![0.0; documents.len()];
                 self.for_each_term(selector, terms, documents, |index, score| best[index] = score.max(best[index]))?;
                 scores.iter_mut().zip(best).for_each(|(score, best)| *score += factor * best);
@@ -67,13 +82,19 @@ impl Bm25 {
             }
             StepKind::Or(children) => children,
             StepKind::Optional(child) => std::slice::from_ref(&**child),
+            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } if self.scorer.is_old() => {
+                scores.iter_mut().for_each(|score| *score += factor * self.saturate(1, 0));
+                return Ok(());
+            }
             StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } | StepKind::Not(_) => {
                 return Ok(());
             }
         };
-        for child in children.iter().filter(|child| child.has_scores()) {
+        // DISMAX takes only the best child.
+        let mut best = vec![0.0; if self.scorer == Scorer::DisMax { documents.len() } else { 0 }];
+        for child in children.iter().filter(|child| self.scorer.is_old() || child.has_scores()) {
             // Terms add nothing to the documents that lack them.
-            if let StepKind::Terms(_) = child.kind {
+            if matches!(child.kind, StepKind::Terms(_)) && best.is_empty() {
                 self.add(selector, child, factor, documents, scores)?;
                 continue;
             }
@@ -82,9 +103,13 @@ impl Bm25 {
             self.add(selector, child, factor, &matches, &mut added)?;
             for (document, added) in matches.iter().zip(added) {
                 index += documents[index..].partition_point(|earlier| earlier < document);
-                scores[index] += added;
+                match best.get_mut(index) {
+                    Some(best) => *best = added.max(*best),
+                    None => scores[index] += added,
+                }
             }
         }
+        scores.iter_mut().zip(best).for_each(|(score, best)| *score += best);
         Ok(())
     }
 

@@ -31,9 +31,9 @@ pub fn invert(definition: &Definition, rows: &StringsBuilder, seed: u64) -> Inve
         }
     }
     let (total_length, lengths) = (words.lengths.iter().sum(), Integers::new(&words.lengths));
-    let (words, field_sets) = words.finish();
+    let (words, field_sets, top_frequencies) = words.finish();
     let fields = fields.into_iter().map(|builder| builder.finish(rows.len())).collect();
-    Inverted { words, field_sets, lengths, total_length, fields }
+    Inverted { words, field_sets, lengths, total_length, top_frequencies, fields }
 }
 
 struct FieldBuilder<'a> {
@@ -213,7 +213,9 @@ impl<'a> WordsBuilder<'a> {
         stem
     }
 
-    fn finish(self) -> (Terms, Box<[FieldSet]>) {
+    /// Also returns the highest frequency in each document.
+    fn finish(self) -> (Terms, Box<[FieldSet]>, Integers) {
+        let mut top_frequencies = vec![0_u32; self.lengths.len()];
         let (mut writer, mut field_sets) = (TermsWriter::default(), FieldSets::default());
         let (mut positions, mut ends) = (Vec::new(), Vec::new());
         let same_document = |one: &Occurrence, other: &Occurrence| one.document == other.document;
@@ -239,9 +241,12 @@ impl<'a> WordsBuilder<'a> {
                 };
                 let postings: smallvec::SmallVec<[_; 8]> =
                     all.chunk_by(same_document).zip(&ends).map(posting).collect();
+                for Posting { document, frequency, .. } in &postings {
+                    top_frequencies[*document as usize] = top_frequencies[*document as usize].max(*frequency);
+                }
                 writer.push(term, &postings);
             },
         );
-        (writer.finish(), field_sets.sets.into())
+        (writer.finish(), field_sets.sets.into(), Integers::new(&top_frequencies))
     }
 }

@@ -29,6 +29,7 @@ impl Source<'_> {
 impl Segment {
     /// Each source is an inverted segment with its removed documents. The ids must ascend with the sources.
     pub fn merge(segments: &[(&Segment, &Bitmap)]) -> Segment {
+        let mut top_frequencies = Vec::new();
         let (mut documents, mut lengths, mut sources) = (DocumentsBuilder::default(), Vec::new(), Vec::new());
         for (segment, removed) in segments {
             let (inverted, mut new_documents) =
@@ -36,6 +37,7 @@ impl Segment {
             for old in (0..segment.len() as u32).filter(|old| !removed.contains(*old)) {
                 new_documents[old as usize] = lengths.len() as u32;
                 lengths.push(inverted.length(old));
+                top_frequencies.push(inverted.top_frequency(old));
                 let (id, slot, key) = (segment.id(old), segment.slot(old), segment.key(old));
                 documents.push(id, slot, key, (segment.score(old), segment.size(old)), segment.fingerprint(old));
             }
@@ -60,6 +62,7 @@ impl Segment {
                 .map(|field| merge_field(&sources, field, lengths.len()))
                 .collect(),
             lengths: Integers::new(&lengths),
+            top_frequencies: Integers::new(&top_frequencies),
         };
         Segment::new(documents, inverted.into())
     }

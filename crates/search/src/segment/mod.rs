@@ -115,6 +115,8 @@ pub struct Inverted {
     /// For each document, the sum of the frequencies of its words.
     lengths: Integers,
     pub total_length: u64,
+    /// For each document, the highest frequency of a term.
+    top_frequencies: Integers,
     /// In the order of the definition.
     pub fields: Box<[FieldData]>,
 }
@@ -123,6 +125,10 @@ impl Inverted {
     #[inline]
     pub fn length(&self, document: u32) -> u64 {
         self.lengths.get(document as usize)
+    }
+
+    pub fn top_frequency(&self, document: u32) -> u64 {
+        self.top_frequencies.get(document as usize)
     }
 }
 
@@ -228,7 +234,10 @@ impl Segment {
         };
         let of_values = self.inverted().map_or(self.raw_bytes, |inverted| {
             let of_words = inverted.words.memory_bytes() + size_of_val(&*inverted.field_sets);
-            of_words + inverted.lengths.memory_bytes() + inverted.fields.iter().map(of_field).sum::<usize>()
+            of_words
+                + inverted.lengths.memory_bytes()
+                + inverted.top_frequencies.memory_bytes()
+                + inverted.fields.iter().map(of_field).sum::<usize>()
         });
         let of_columns: usize =
             [&self.ids, &self.slots, &self.scores, &self.sizes].map(Integers::memory_bytes).iter().sum();

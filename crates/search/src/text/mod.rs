@@ -3,8 +3,10 @@
 mod language;
 mod pattern;
 
+use std::ops::Range;
+
 pub use self::language::{Language, STEM_MARK, Stemmer};
-pub use self::pattern::Pattern;
+pub use self::pattern::{Pattern, WildcardPart};
 
 /// Returns true if a byte ends a word, unless a backslash is before it.
 ///
@@ -16,19 +18,27 @@ fn is_separator(byte: u8) -> bool {
 
 /// Visits the words of a text, in lower case and without the backslashes of escapes.
 #[inline]
-pub fn for_each_word(mut text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+pub fn for_each_word(text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+    for_each_word_at(text, buffer, |word, _| visit(word));
+}
+
+/// Like [`for_each_word`], with the place of each word in the text.
+#[inline]
+pub fn for_each_word_at(mut text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8], Range<usize>)) {
+    let length = text.len();
     while !text.is_empty() {
         let (mut end, mut has_escape) = (0, false);
         while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte) || **byte == b'\\') {
             has_escape |= *byte == b'\\';
             end += if *byte == b'\\' { 2 } else { 1 };
         }
-        let word = &text[..end.min(text.len())];
+        let (word, start) = (&text[..end.min(text.len())], length - text.len());
+        let place = start..start + word.len();
         text = text.get(end + 1..).unwrap_or_default();
         let unescaped = has_escape.then(|| unescape(word, |_| true));
         let word = unescaped.as_deref().unwrap_or(word);
         if !word.is_empty() {
-            visit(lower_case(word, buffer));
+            visit(lower_case(word, buffer), place);
         }
     }
 }

@@ -10,16 +10,20 @@ use crate::engine::search::shards::ShardError;
 use crate::execution::{CommandResult, redirect};
 use crate::resp::ReplyError;
 
-/// `make_plan` gets the newest definitions, and returns `None` if there is nothing to change.
+/// `make_plan` gets the newest definitions.
 pub(in crate::commands::search) fn change_on_all_shards(
     engine: &Engine,
-    make_plan: impl FnOnce(&Definitions) -> Result<Option<Plan>, ReplyError>,
+    make_plan: impl FnOnce(&Definitions) -> Result<Plan, ReplyError>,
 ) -> CommandResult {
+    let _one_at_a_time = engine.indexes.shards.change_lock.lock();
     let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
     let reports = exchange::fetch(engine, layout.shards.keys().copied(), &catalog.indexes);
     require_majority(&reports)?;
     let mut newest = exchange::newest(&catalog.indexes, &reports);
-    let Some(plan) = make_plan(&newest)? else { return Ok(()) };
+    let plan = make_plan(&newest)?;
+    if plan.changes.is_empty() {
+        return Ok(());
+    }
     let mut refusals = reports.values().flatten().filter_map(|report| report.refusal.clone());
     if let Some(refusal) = refusals.next().filter(|_| plan.adds_definition()) {
         return Err(refusal);

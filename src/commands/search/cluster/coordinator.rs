@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use cairn_search::{Definition, Definitions, NamedDefinition};
+use cairn_search::{Definition, Definitions, ItemName, NamedDefinition};
 
 use super::messages::{Question, ShardAnswer};
 use super::shard;
@@ -53,7 +53,7 @@ pub(in crate::commands::search) fn coordinate(
     let mut known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
     loop {
         let index = known.find(args[1]).ok_or(NO_INDEX)?.clone();
-        let task = Task::parse(kind, args, call.settings, &index.definition)?;
+        let task = Task::parse(kind, args, call.settings, &index)?;
         let mut rounds = Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline };
         match rounds.collect_parts(runner, task.selection().timeout_ms) {
             Err(Stop::Outdated) => {}
@@ -138,8 +138,9 @@ impl Rounds<'_, '_> {
         if !assignments.is_empty() {
             runner.require_pool()?;
         }
-        let version = self.known.version(&self.index.name).expect("the index is known");
-        let question = |assignment| Question { kind: self.kind, index: self.index.name.clone(), version, assignment };
+        let version = self.known.version(&ItemName::Index(self.index.name.clone())).expect("the index is known");
+        let (kind, fingerprint) = (self.kind, self.index.definition.fingerprint());
+        let question = |assignment| Question { kind, index: self.index.name.clone(), version, fingerprint, assignment };
         let send = |(node, assignment)| {
             let question = question(assignment);
             let wait = engine.ask_shard(node, &[&[&b"QUERY"[..], &question.encode(self.call)], self.args].concat());
@@ -167,7 +168,7 @@ impl Rounds<'_, '_> {
     /// Called if a node has another version of the definition. Fails with [`Stop::Outdated`] if a newer one exists.
     /// Otherwise updates the node, and returns a reason for the next round.
     fn agree_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
-        let (engine, name) = (runner.engine, &self.index.name);
+        let (engine, name) = (runner.engine, &ItemName::Index(self.index.name.clone()));
         let version = self.known.version(name);
         self.known.to_mut().merge(&engine.catalog.current().indexes);
         if self.known.version(name) != version {

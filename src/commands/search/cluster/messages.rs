@@ -16,6 +16,8 @@ pub(super) struct Question {
     /// The name of the index, and the version of its definition.
     pub index: Vec<u8>,
     pub version: Version,
+    /// Definitions from the files of Redis have no versions. This hash shows if they differ.
+    pub fingerprint: u64,
     pub assignment: Assignment,
 }
 
@@ -27,6 +29,7 @@ impl Question {
         encoder.number(self.kind as u64);
         encoder.bytes(&self.index);
         self.version.encode(&mut encoder);
+        encoder.number(self.fingerprint);
         self.assignment.encode(&mut encoder);
         encoder.number((call.protocol == Protocol::Resp3).into());
         encoder.list(&call.key_patterns, |encoder, patterns| encoder.list(patterns, |encoder, it| encoder.bytes(it)));
@@ -42,14 +45,15 @@ impl Question {
         Decoder::read_all(message, |decoder| {
             decoder.number().filter(|format| *format == FORMAT)?;
             let (kind, index) = (*Kind::ALL.get(decoder.number()? as usize)?, decoder.bytes()?.to_vec());
-            let (version, assignment) = (Version::decode(decoder)?, Assignment::decode(decoder)?);
+            let (version, fingerprint, assignment) =
+                (Version::decode(decoder)?, decoder.number()?, Assignment::decode(decoder)?);
             call.protocol = if decoder.number()? == 1 { Protocol::Resp3 } else { Protocol::Resp2 };
             let mut patterns: Vec<_> = decoder.list(|decoder| decoder.list(|it| it.bytes().map(<[u8]>::to_vec)))?;
             call.key_patterns = patterns.pop();
             call.settings.dialect = decoder.number()? as usize;
             call.settings.timeout_ms = decoder.number()?;
             call.settings.results_max = decoder.number().filter(|count| *count <= i64::MAX as u64)? as usize;
-            Some(Question { kind, index, version, assignment })
+            Some(Question { kind, index, version, fingerprint, assignment })
         })
     }
 }

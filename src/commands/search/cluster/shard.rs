@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use cairn_search::Definitions;
+use cairn_search::{Definitions, ItemName};
 
 use super::messages::{Question, ShardAnswer};
 use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
-use crate::commands::search::call::{Call, Deadline, Runner, run_soon};
+use crate::commands::search::call::{Call, Deadline, Runner, run_soon_in};
 use crate::commands::search::define::remove_keys;
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
@@ -74,7 +74,7 @@ pub fn shard_query(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
     let mut call = Call { reads_replicas: false, ..Call::new(cx, args) };
     let question = Question::decode(args[2], &mut call).ok_or(DAMAGED_MESSAGE)?;
-    run_soon(cx, &cx.engine().pool, args, move |runner, args, reply| {
+    run_soon_in(cx, &cx.engine().pool, args, move |runner, args, reply| {
         reply.bulk(&answer(&call, &question, runner, &args[3..], &Deadline::default())?.encode());
         Ok(())
     })
@@ -98,14 +98,22 @@ pub(super) fn answer(
         }
         let catalog = engine.catalog.current();
         let named = catalog.indexes.get(&question.index);
-        let Some(named) = named.filter(|_| catalog.indexes.version(&question.index) == Some(question.version)) else {
+        let Some(named) = named
+            .filter(|_| catalog.indexes.version(&ItemName::Index(question.index.clone())) == Some(question.version))
+        else {
             return Ok(ShardAnswer::OtherVersion);
         };
+        if named.definition.fingerprint() != question.fingerprint {
+            return Err(ReplyError::new(
+                "ERR the shards have different definitions. Drop the index, and create it again",
+            )
+            .into());
+        }
         // The indexes follow the catalog a moment later.
         let live =
             engine.indexes.find(&question.index).filter(|live| Arc::ptr_eq(live.definition(), &named.definition));
         let Some(live) = live else { return Ok(ShardAnswer::NotServed) };
-        let task = Task::parse(question.kind, args, call.settings, live.definition())?;
+        let task = Task::parse(question.kind, args, call.settings, named)?;
         let end_ms = clock::steady_ms() + BUILD_WAIT_MS;
         match wait_until_complete(engine, &live, &mut runner.access, &|| clock::steady_ms() > end_ms) {
             Err(Stop::Interrupted) if matches!(runner.access, SlotAccess::Waiting(_)) => {

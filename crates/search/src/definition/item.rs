@@ -1,0 +1,142 @@
+//! An *item* is an index with its name, aliases and synonyms, or a dictionary. Files and full syncs store it like this:
+//!
+//! ```text
+//! index       "#!index 1\n"; a list with the name and the aliases; a list with the arguments of FT.CREATE;
+//!             for each group of synonyms, a list with its name and its words
+//! dictionary  "#!dictionary 1\n"; a list with the name and the words
+//! list        the number of its texts; for each text its length and its bytes. Numbers have 4 bytes, little-endian
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Definition, Synonyms};
+
+const INDEX_START: &[u8] = b"#!index 1\n";
+const DICTIONARY_START: &[u8] = b"#!dictionary 1\n";
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct NamedDefinition {
+    pub name: Vec<u8>,
+    pub aliases: BTreeSet<Vec<u8>>,
+    pub definition: Arc<Definition>,
+    pub synonyms: Arc<Synonyms>,
+}
+
+impl NamedDefinition {
+    pub fn new(name: Vec<u8>, definition: Arc<Definition>) -> NamedDefinition {
+        NamedDefinition { name, aliases: BTreeSet::new(), definition, synonyms: Arc::default() }
+    }
+}
+
+/// Words for FT.SPELLCHECK.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Dictionary {
+    pub name: Vec<u8>,
+    pub words: BTreeSet<Vec<u8>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Item {
+    Index(NamedDefinition),
+    Dictionary(Dictionary),
+}
+
+/// An index and a dictionary can have the same name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ItemName {
+    Index(Vec<u8>),
+    Dictionary(Vec<u8>),
+}
+
+impl std::fmt::Display for ItemName {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (kind, name) = match self {
+            ItemName::Index(name) => ("index", name),
+            ItemName::Dictionary(name) => ("dictionary", name),
+        };
+        write!(out, "the {kind} \"{}\"", crate::error::Excerpt::from(&name[..]))
+    }
+}
+
+impl Item {
+    pub fn name(&self) -> ItemName {
+        match self {
+            Item::Index(index) => ItemName::Index(index.name.clone()),
+            Item::Dictionary(dictionary) => ItemName::Dictionary(dictionary.name.clone()),
+        }
+    }
+
+    /// Returns the commands that create the item. An index begins with the command `create`.
+    pub fn commands<'a>(&'a self, create: &'a str) -> Vec<Vec<&'a [u8]>> {
+        let command = |name: &'a str, first: &'a [u8], rest: &mut dyn Iterator<Item = &'a Vec<u8>>| {
+            [name.as_bytes(), first].into_iter().chain(rest.map(Vec::as_slice)).collect::<Vec<_>>()
+        };
+        match self {
+            Item::Index(NamedDefinition { name, aliases, definition, synonyms }) => {
+                let mut all = vec![command(create, name, &mut definition.arguments.iter())];
+                all.extend(aliases.iter().map(|alias| command("FT.ALIASUPDATE", alias, &mut [name].into_iter())));
+                for (group, words) in synonyms.groups() {
+                    all.push(command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words)));
+                }
+                all
+            }
+            Item::Dictionary(Dictionary { name, words }) => vec![command("FT.DICTADD", name, &mut words.iter())],
+        }
+    }
+
+    /// Returns true if the bytes begin like the result of [`Item::encode`].
+    pub(super) fn is_encoded(bytes: &[u8]) -> bool {
+        bytes.starts_with(INDEX_START) || bytes.starts_with(DICTIONARY_START)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = if let Item::Index(_) = self { INDEX_START } else { DICTIONARY_START }.to_vec();
+        let write_named = |bytes: &mut Vec<u8>, name, texts: &BTreeSet<Vec<u8>>| {
+            write_list(bytes, &[name].into_iter().chain(texts.iter().cloned()).collect::<Vec<Vec<u8>>>());
+        };
+        match self {
+            Item::Index(index) => {
+                write_named(&mut bytes, index.name.clone(), &index.aliases);
+                write_list(&mut bytes, &index.definition.arguments);
+                index.synonyms.groups().for_each(|(group, words)| write_named(&mut bytes, group.clone(), words));
+            }
+            Item::Dictionary(dictionary) => write_named(&mut bytes, dictionary.name.clone(), &dictionary.words),
+        }
+        bytes
+    }
+
+    /// Returns `None` if the bytes are damaged, or if they have an option that this version lacks.
+    pub fn decode(bytes: &[u8]) -> Option<Item> {
+        let take_named = |rest: &mut &[u8]| {
+            let mut texts = take_list(rest)?.into_iter();
+            Some((texts.next()?, texts.collect::<BTreeSet<_>>()))
+        };
+        if let Some(mut rest) = bytes.strip_prefix(DICTIONARY_START) {
+            let (name, words) = take_named(&mut rest)?;
+            return (rest.is_empty() && !words.is_empty()).then_some(Item::Dictionary(Dictionary { name, words }));
+        }
+        let (mut rest, mut synonyms) = (bytes.strip_prefix(INDEX_START)?, Synonyms::default());
+        let ((name, aliases), definition) = (take_named(&mut rest)?, Definition::parse(take_list(&mut rest)?).ok()?);
+        while !rest.is_empty() {
+            let (group, words) = take_named(&mut rest)?;
+            words.iter().for_each(|word| synonyms.add(&group, word));
+        }
+        Some(Item::Index(NamedDefinition { name, aliases, definition: definition.into(), synonyms: synonyms.into() }))
+    }
+}
+
+fn write_list(bytes: &mut Vec<u8>, texts: &[impl AsRef<[u8]>]) {
+    let number = |number: usize| u32::try_from(number).expect("a request is shorter than 4 GB").to_le_bytes();
+    bytes.extend(number(texts.len()));
+    for text in texts {
+        bytes.extend(number(text.as_ref().len()));
+        bytes.extend(text.as_ref());
+    }
+}
+
+fn take_list(rest: &mut &[u8]) -> Option<Vec<Vec<u8>>> {
+    let take_number = |rest: &mut &[u8]| Some(u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) as usize);
+    let count = take_number(rest)?;
+    (0..count).map(|_| take_number(rest).and_then(|length| rest.split_off(..length)).map(<[u8]>::to_vec)).collect()
+}

@@ -1,0 +1,37 @@
+//! Groups of words with the same meaning. A query looks for all words of a group, so the index needs no change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::text::to_lower_case;
+
+type Texts = BTreeSet<Vec<u8>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Synonyms {
+    words_by_group: BTreeMap<Vec<u8>, Texts>,
+    groups_by_word: BTreeMap<Vec<u8>, Texts>,
+}
+
+impl Synonyms {
+    pub fn add(&mut self, group: &[u8], word: &[u8]) {
+        let word = to_lower_case(word);
+        self.words_by_group.entry(group.to_vec()).or_default().insert(word.clone());
+        self.groups_by_word.entry(word).or_default().insert(group.to_vec());
+    }
+
+    /// Iterates over the groups with their words.
+    pub fn groups(&self) -> impl Iterator<Item = (&Vec<u8>, &Texts)> {
+        self.words_by_group.iter()
+    }
+
+    /// Iterates over the words with their groups.
+    pub fn words(&self) -> impl ExactSizeIterator<Item = (&Vec<u8>, &Texts)> {
+        self.groups_by_word.iter()
+    }
+
+    /// Returns the other words in the groups of a word.
+    pub(crate) fn of(&self, word: &[u8]) -> BTreeSet<&[u8]> {
+        let groups = self.groups_by_word.get(word).into_iter().flatten();
+        groups.flat_map(|group| &self.words_by_group[group]).map(Vec::as_slice).filter(|other| *other != word).collect()
+    }
+}

@@ -1,0 +1,131 @@
+//! Shows how a query was understood, for FT.EXPLAIN. The text has one line for each node, like that of Redis.
+
+use std::ops::Bound;
+
+use super::{AndForm, Closeness, Kind, Node, Query};
+use crate::definition::{Definition, FieldKind, FieldSet};
+use crate::text::{Pattern, STEM_MARK, WildcardPart};
+
+struct Lines<'d> {
+    definition: &'d Definition,
+    lines: Vec<String>,
+    depth: usize,
+}
+
+impl Query {
+    /// No line has a control character.
+    pub fn explain(&self, definition: &Definition) -> Vec<String> {
+        let mut lines = Lines { definition, lines: Vec::new(), depth: 0 };
+        lines.node(&self.root);
+        lines.lines
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn describe(pattern: &Pattern) -> String {
+    let letter = |part: &WildcardPart| match part {
+        WildcardPart::AnyText => '*',
+        WildcardPart::AnyChar => '?',
+        WildcardPart::Char(letter) => *letter,
+    };
+    match pattern {
+        Pattern::Exact(word) => text(word),
+        Pattern::Prefix(word) => format!("PREFIX{{{}*}}", text(word)),
+        Pattern::Suffix(word) => format!("SUFFIX{{*{}}}", text(word)),
+        Pattern::Infix(word) => format!("INFIX{{*{}*}}", text(word)),
+        Pattern::Wildcard(parts) => format!("WILDCARD{{{}}}", parts.iter().map(letter).collect::<String>()),
+        Pattern::Fuzzy(word, _) => format!("FUZZY{{{}}}", word.iter().collect::<String>()),
+    }
+}
+
+/// Returns the number and the sign of its comparison.
+fn describe_bound(bound: Bound<f64>, infinity: f64) -> (String, &'static str) {
+    match bound {
+        Bound::Included(number) => (format!("{number:.6}"), "<="),
+        Bound::Excluded(number) => (format!("{number:.6}"), "<"),
+        Bound::Unbounded => (infinity.to_string(), "<="),
+    }
+}
+
+impl Lines<'_> {
+    fn line(&mut self, line: &str) {
+        self.lines.push("  ".repeat(self.depth) + &line.replace(char::is_control, " "));
+    }
+
+    fn block(&mut self, head: &str, fill: impl FnOnce(&mut Self)) {
+        self.line(head);
+        self.depth += 1;
+        fill(self);
+        self.depth -= 1;
+        self.line("}");
+    }
+
+    fn nodes(&mut self, head: &str, nodes: &[Node]) {
+        self.block(head, |lines| nodes.iter().for_each(|node| lines.node(node)));
+    }
+
+    fn name(&self, field: usize) -> String {
+        let name = &self.definition.fields[field].name;
+        crate::error::Excerpt::from(&name[..]).to_string()
+    }
+
+    /// Returns `@one|other:`, or nothing for all fields.
+    fn prefix(&self, fields: FieldSet) -> String {
+        let is_in =
+            |at: &usize| matches!(&self.definition.fields[*at].kind, FieldKind::Text(it) if fields >> it.bit & 1 == 1);
+        let names = || (0..self.definition.fields.len()).filter(is_in).map(|at| self.name(at)).collect::<Vec<_>>();
+        if fields == FieldSet::MAX { String::new() } else { format!("@{:.200}:", names().join("|")) }
+    }
+
+    fn node(&mut self, node: &Node) {
+        let mut attributes = if node.weight == 1.0 { String::new() } else { format!(" $weight: {};", node.weight) };
+        match &node.kind {
+            Kind::All => self.line("<WILDCARD>"),
+            Kind::Nothing => self.line("<empty>"),
+            Kind::Word { word, fields, stems, .. } if stems.is_empty() => {
+                self.line(&(self.prefix(*fields) + &text(word)))
+            }
+            Kind::Word { word, fields, stems, .. } => {
+                let prefix = self.prefix(*fields);
+                self.block(&format!("{prefix}UNION {{"), |lines| {
+                    lines.line(&format!("{prefix}{}", text(word)));
+                    for stem in stems {
+                        let (sign, stem) = stem.strip_prefix(&[STEM_MARK]).map_or(("", &stem[..]), |stem| ("+", stem));
+                        lines.line(&format!("{prefix}{sign}{}(expanded)", text(stem)));
+                    }
+                });
+            }
+            Kind::Words { pattern, fields } => self.line(&(self.prefix(*fields) + &describe(pattern))),
+            Kind::Tags { field, patterns } => self.block(&format!("TAG:@{} {{", self.name(*field)), |lines| {
+                patterns.iter().for_each(|pattern| lines.line(&describe(pattern)));
+            }),
+            Kind::Range { field, low, high } => {
+                let ((low, above), (high, below)) =
+                    (describe_bound(*low, f64::NEG_INFINITY), describe_bound(*high, f64::INFINITY));
+                self.line(&format!("NUMERIC {{{low} {above} @{} {below} {high}}}", self.name(*field)));
+            }
+            Kind::Circle { field, circle } => {
+                let (name, place) = (self.name(*field), format!("{:.6},{:.6}", circle.longitude, circle.latitude));
+                self.line(&format!("GEO {name}:{{{place} --> {:.6} m}}", circle.radius_m));
+            }
+            Kind::Missing { field } => self.line(&format!("ISMISSING{{{}}}", self.name(*field))),
+            Kind::And { children, form: AndForm::Phrase, .. } => self.nodes("EXACT {", children),
+            Kind::And { children, closeness, .. } => {
+                self.nodes("INTERSECT {", children);
+                if *closeness != Closeness::default() {
+                    attributes.extend(closeness.slop.map(|slop| format!(" $slop: {slop};")));
+                    attributes += &format!(" $inorder: {};", closeness.is_in_order);
+                }
+            }
+            Kind::Or(children) => self.nodes("UNION {", children),
+            Kind::Not(child) => self.block("NOT{", |lines| lines.node(child)),
+            Kind::Optional(child) => self.block("OPTIONAL{", |lines| lines.node(child)),
+        }
+        if let Some(last) = self.lines.last_mut().filter(|_| !attributes.is_empty()) {
+            *last += &format!(" => {{{attributes} }}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! FT.CONFIG, the older way to read and set the `search-*` directives.
+
+use super::selection::Settings;
+use crate::commands::server;
+use crate::execution::{CommandResult, Cx};
+use crate::resp::{Protocol, ReplyError};
+
+/// The name of an option, its directive, and its value.
+type Row = (&'static str, &'static str, fn(Settings) -> u64);
+
+const OPTIONS: [Row; 3] = [
+    ("DEFAULT_DIALECT", "search-default-dialect", |settings| settings.dialect as u64),
+    ("MAXSEARCHRESULTS", "search-max-search-results", |settings| settings.results_max as u64),
+    ("TIMEOUT", "search-timeout", |settings| settings.timeout_ms),
+];
+/// Options that only lift limits which Cairn does not have, or that tune the garbage collection of Redis.
+const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FORK_GC_RUN_INTERVAL MAXAGGREGATERESULTS \
+    MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX ON_TIMEOUT WORKERS";
+const UNLIMITED: u64 = i64::MAX as u64;
+
+/// FT.CONFIG GET | HELP option, FT.CONFIG SET option value
+pub fn config(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let is_named = |name: &str| args[2].eq_ignore_ascii_case(name.as_bytes());
+    match (&args[1].to_ascii_uppercase()[..], &args[3..]) {
+        (b"SET", &[value]) => match OPTIONS.iter().find(|(name, ..)| is_named(name)) {
+            Some((name, directive, _)) => {
+                let unlimited = UNLIMITED.to_string();
+                let value = if *name == "MAXSEARCHRESULTS" && value == b"-1" { unlimited.as_bytes() } else { value };
+                return server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), value]);
+            }
+            None if WITHOUT_EFFECT.split(' ').any(is_named) => cx.reply.ok(),
+            None => return Err(ReplyError::new("Invalid option")),
+        },
+        (b"GET" | b"HELP", []) => {
+            let rows: Vec<&Row> = OPTIONS.iter().filter(|(name, ..)| args[2] == b"*" || is_named(name)).collect();
+            let (settings, is_resp2) = (Settings::of(cx.config()), cx.reply.protocol == Protocol::Resp2);
+            if is_resp2 {
+                cx.reply.array(rows.len())
+            } else {
+                cx.reply.map(rows.len())
+            }
+            for (name, _, value) in rows {
+                if is_resp2 {
+                    cx.reply.array(2);
+                }
+                cx.reply.simple(name);
+                cx.reply.bulk_text(
+                    &Some(value(settings)).filter(|it| *it < UNLIMITED).map_or("unlimited".into(), |it| it.to_string()),
+                );
+            }
+        }
+        _ => return Err(ReplyError::Syntax),
+    }
+    Ok(())
+}
