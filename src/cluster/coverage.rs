@@ -37,7 +37,7 @@ pub struct Layout {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     pub slots: SlotSet,
-    /// Those of the slots whose source has already answered. For these, a node that is importing them may answer.
+    /// The slots whose migration source has already answered. A node that is importing them may answer for them.
     pub imported: SlotSet,
     /// The keys that other answers have counted.
     pub counted_keys: BTreeSet<Vec<u8>>,
@@ -129,7 +129,7 @@ impl Coverage {
         left.counted_keys.extend(remainder.counted_keys);
     }
 
-    /// The owners of these slots get the next question.
+    /// Forgets the migration targets of these slots, so the next round asks their owners.
     pub fn on_failure(&mut self, asked: &Assignment) {
         self.0.targets.retain(|slot, _| !asked.slots.contains(*slot));
     }

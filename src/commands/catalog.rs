@@ -82,7 +82,7 @@ fn send_to_replicas(cx: &mut Cx<'_>, changed: &Definitions, old: &Definitions) {
         cx.keyspace.pending_effects.add_replica_command(INDEXED_DB, command);
     };
     let is_avoided = engine.is_avoided(Feature::Search) || engine.is_avoided(Feature::IndexVersions);
-    // A replica passes on the command of its primary, whatever it adds here.
+    // A replica relays the command of its primary unchanged, and ignores the command added here.
     if is_relayed || engine.cluster.is_enabled() && !is_avoided {
         engine.on_newer_write(Feature::IndexVersions);
         return send(&[b"FT._SHARD", b"MERGE", &changed.encode()]);

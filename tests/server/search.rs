@@ -53,6 +53,27 @@ fn the_stored_forms_of_definitions_are_read() {
     assert_has_sample(&directory.serve("exported", &[]));
 }
 
+/// `tests/fixtures/make-search-words` has written the files.
+#[test]
+fn stored_synonyms_dictionaries_and_versions_are_read() {
+    let conversation = r#"
+        FT._LIST                    => [+i]
+        FT.SEARCH i child NOCONTENT => [:1 "k"]
+        FT.DICTDEL names Ada Zoë    => :2
+    "#;
+    for name in ["search-words-redis-8.8.rdb", "search-cluster-v1/dump.rdb"] {
+        let directory = DataDirectory::new();
+        fs::copy(fixture(name), directory.path("dump.rdb")).unwrap();
+        let mut server = Server::start_on(&directory, &[]);
+        check(&mut server.client(), conversation);
+        server.kill();
+        fs::copy(fixture("search-cluster-v1/functions"), directory.path("cairn-log/functions")).unwrap();
+        check(&mut Server::start_on(&directory, &[]).client(), conversation);
+        let stored = fs::read(directory.path("cairn-log/functions")).unwrap();
+        assert!(stored.windows(4).any(|bytes| bytes == b"gone"), "the version of the removed index is kept");
+    }
+}
+
 #[test]
 fn definitions_survive_a_kill_and_reach_replicas_and_backups() {
     let (data, directory) = (DataDirectory::new(), Directory::new());

@@ -25,7 +25,7 @@ mod segment;
 mod text;
 mod wire;
 
-pub use aggregate::{Aggregation, Cell, Loader, Pipeline, PipelineOptions, Source, Step, Table};
+pub use aggregate::{Aggregation, Cell, Loaded, Loader, Pipeline, PipelineOptions, Source, Step, Table};
 pub use definition::{
     Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition, Sorting,
     Synonyms, TagOptions, TextOptions, Version,

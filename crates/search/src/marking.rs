@@ -72,6 +72,7 @@ impl<'q> Marker<'q> {
         let mut out = Vec::new();
         let mut copy = |tokens: &[Token], Range { start: mut at, end }, after: &[u8]| {
             for Token { place, .. } in tokens.iter().filter(|token| token.is_match) {
+                meter.spend(tags[0].len() + tags[1].len() + after.len())?;
                 [&text[at..place.start], tags[0], &text[place.clone()], tags[1]].iter().for_each(|it| out.extend(*it));
                 at = place.end;
                 if out.len() > BYTES_MAX {

@@ -1,12 +1,12 @@
 //! The options and the reply of FT.AGGREGATE, and the handlers of FT.CURSOR.
 
-use cairn_search::{Aggregation, Hit, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
+use cairn_search::{Aggregation, Hit, Loaded, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
 
-use super::call::{Call, user_name};
-use super::content::Document;
+use super::call::Call;
+use super::content::{Document, REPLY_BYTES_MAX};
 use super::hits::{REPLY_TOO_LARGE, write_head, write_tail};
 use super::matches::Stop;
-use super::scan::Scan;
+use super::scan::{Scan, WORKER_BYTES_MAX};
 use super::selection::{Arguments, Selection, Settings, error};
 use crate::base::number::parse_u64;
 use crate::base::random;
@@ -81,15 +81,26 @@ impl<'a> AggregateRequest<'a> {
     pub fn collect(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Aggregation<'_>, Stop> {
         let mut aggregation = Aggregation::new(&self.pipeline, random::below(u64::MAX));
         let matches = scan.matches(self.adds_scores.then(|| self.selection.scorer()))?;
+        // A pipeline can load a large value many times.
         let cells = |document: Document<'_>| {
-            let load = |source| document.load(source, scan.definition(), self.selection.returns_arrays());
-            self.pipeline.sources().iter().map(load).collect()
+            let mut bytes = 0;
+            let load = |source| {
+                let cell = document.load(source, scan.definition(), self.selection.returns_arrays());
+                bytes += cell.as_ref().map_or(0, Scalar::heap_bytes);
+                match bytes {
+                    ..=WORKER_BYTES_MAX => Ok(cell),
+                    _ if bytes > REPLY_BYTES_MAX => Err(Stop::Failed(ReplyError::new("ERR a row is larger than 1 GB"))),
+                    _ if (scan.must_stop)() => Err(Stop::Interrupted),
+                    _ => Ok(cell),
+                }
+            };
+            self.pipeline.sources().iter().map(load).collect::<Result<Vec<_>, Stop>>()
         };
-        aggregation.add_matches(
-            &matches,
-            &mut |hit: &Hit<'_>| scan.read_document(hit, access, cells),
-            scan.must_stop,
-        )?;
+        let mut load = |hit: &Hit<'_>| {
+            let found = scan.read_document(hit, access, cells)?;
+            found.map(|(cells, new_row)| cells.map(|cells| Loaded { cells, new_row })).transpose()
+        };
+        aggregation.add_matches(&matches, &mut load, scan.must_stop)?;
         Ok(aggregation)
     }
 
@@ -104,13 +115,14 @@ impl<'a> AggregateRequest<'a> {
         &self,
         mut table: Table,
         call: &Call,
-        (engine, index): (&Engine, &[u8]),
+        engine: &Engine,
+        index: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> CommandResult {
         let Some(CursorOptions { count, idle_ms_max }) = self.cursor else {
             return write_rows(&mut table, usize::MAX, call, reply);
         };
-        let cursor = Cursor { id: 0, index: index.to_vec(), user: call.user.clone(), table, count, idle_ms_max };
+        let cursor = Cursor { id: 0, index: index.to_vec(), owner: call.owner(), table, count, idle_ms_max };
         write_and_keep(engine, cursor, call, reply)
     }
 }
@@ -158,14 +170,16 @@ fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWri
 fn write_and_keep(engine: &Engine, mut cursor: Cursor, call: &Call, reply: &mut ReplyWriter<'_>) -> CommandResult {
     reply.array(2);
     write_rows(&mut cursor.table, cursor.count, call, reply)?;
+    // As in Redis, only the first reply has the total.
+    cursor.table.total = 0;
     let id = if cursor.table.row_count() == 0 { Some(0) } else { engine.indexes.cursors.put(cursor) };
     let too_many = || error(format!("ERR an index can have at most {CURSORS_PER_INDEX_MAX} cursors on one node"));
     reply.unsigned(id.ok_or_else(too_many)?);
     Ok(())
 }
 
-fn take_cursor(cx: &Cx<'_>, id: &[u8]) -> Result<Option<Cursor>, ReplyError> {
-    Ok(cx.engine().indexes.cursors.take(parse_u64(id).ok_or(ReplyError::new("Bad cursor ID"))?, &user_name(cx)))
+fn take_cursor(engine: &Engine, call: &Call, id: &[u8]) -> Result<Option<Cursor>, ReplyError> {
+    Ok(engine.indexes.cursors.take(parse_u64(id).ok_or(ReplyError::new("Bad cursor ID"))?, &call.owner()))
 }
 
 /// FT.CURSOR READ index id [COUNT count]
@@ -178,7 +192,8 @@ pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(ReplyError::Syntax),
     };
     let not_found = || ReplyError::with_quoted_bytes("Cursor not found, id: ", args[3], "");
-    let (mut cursor, call) = (take_cursor(cx, args[3])?.ok_or_else(not_found)?, Call::new(cx, args));
+    let call = Call::new(cx, args);
+    let mut cursor = take_cursor(cx.engine(), &call, args[3])?.ok_or_else(not_found)?;
     // As in Redis, the count also applies to later reads.
     cursor.count = if count > 0 { count } else { cursor.count };
     if !cx.can_use_pool() {
@@ -191,7 +206,8 @@ pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// FT.CURSOR DEL index id
 pub fn cursor_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let cursor = take_cursor(cx, args[3])?.ok_or(ReplyError::new("Cursor does not exist"))?;
+    let cursor =
+        take_cursor(cx.engine(), &Call::new(cx, args), args[3])?.ok_or(ReplyError::new("Cursor does not exist"))?;
     cx.engine().pool.run(move || drop(cursor));
     cx.reply.ok();
     Ok(())

@@ -16,6 +16,7 @@ use crate::base::{clock, glob};
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::engine::search::SlotAccess;
+use crate::engine::search::cursors::Owner;
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -46,7 +47,7 @@ pub fn spell_check(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
     require_indexed_keys(cx)?;
     let call = Call::new(cx, args);
-    run_soon(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
+    run_on_worker_or_pool(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
 }
 
 /// Writes the reply to a query. `args` is the whole command.
@@ -64,15 +65,16 @@ pub(super) fn answer(
     while !(runner.is_cancelled)() {
         let catalog = runner.engine.catalog.current();
         let index = catalog.indexes.find(args[1]).ok_or(NO_INDEX)?;
-        // After a change of the catalog, the old index is valid until the command has replaced it.
+        // The catalog changes before the live index does. So use the definition of the live index.
         let live = runner.engine.indexes.find(&index.name).ok_or(NO_INDEX)?;
         let index = &NamedDefinition { definition: live.definition().clone(), ..index.clone() };
         let task = Task::parse(kind, args, call.settings, index)?;
+        runner.leave_worker_if(task.reads_dictionaries())?;
         match Scan::run(call, runner, &live, task.selection(), &deadline, None, |scan, access| {
             task.answer(scan, access)
         }) {
             Err(Stop::Outdated) => {}
-            outcome => return Ok(task.write(outcome?.0, call, (runner.engine, &live.name), reply)?),
+            outcome => return Ok(task.write(outcome?.0, call, runner.engine, &catalog.indexes, &live.name, reply)?),
         }
     }
     Err(Stop::Interrupted)
@@ -94,7 +96,7 @@ impl Call {
     pub fn new(cx: &Cx<'_>, args: &[&[u8]]) -> Call {
         Call {
             settings: Settings::of(cx.config()),
-            user: user_name(cx),
+            user: cx.session.user().map(|user| user.name.to_vec()).unwrap_or_default(),
             key_patterns: AllowedKeys::of_call(cx.session, cx.command, args, READ).map(|keys| keys.patterns(READ)),
             protocol: cx.reply.protocol,
             reads_replicas: cx.session.reads_replicas,
@@ -102,13 +104,13 @@ impl Call {
         }
     }
 
+    pub fn owner(&self) -> Owner {
+        Owner { user: self.user.clone(), key_patterns: self.key_patterns.clone() }
+    }
+
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.key_patterns.as_ref().is_none_or(|all| all.iter().any(|pattern| glob::matches(pattern, key, false)))
     }
-}
-
-pub(super) fn user_name(cx: &Cx<'_>) -> Vec<u8> {
-    cx.session.user().map(|user| user.name.to_vec()).unwrap_or_default()
 }
 
 /// The thread on which a query runs.
@@ -120,6 +122,11 @@ pub(super) struct Runner<'a, 'k> {
 }
 
 impl Runner<'_, '_> {
+    /// Call this before long work that cannot stop in the middle. Fails on a worker that can hand it to a pool.
+    pub fn leave_worker_if(&self, is_long: bool) -> Result<(), Stop> {
+        if is_long && matches!(self.access, SlotAccess::Until(..)) { Err(Stop::Interrupted) } else { Ok(()) }
+    }
+
     /// Fails unless this thread may wait for other nodes.
     pub fn require_pool(&self) -> Result<(), Stop> {
         match self.access {
@@ -153,13 +160,13 @@ impl Deadline {
 }
 
 /// Runs `work` on the worker. If it is interrupted there, runs it again in a pool where it may wait for other shards.
-pub(super) fn run_soon(
+pub(super) fn run_on_worker_or_pool(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
     work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
 ) -> CommandResult {
     let engine = cx.engine();
-    run_soon_in(
+    run_on_worker_or_in(
         cx,
         if engine.cluster.is_enabled() { &engine.indexes.shards.coordinators } else { &engine.pool },
         args,
@@ -167,8 +174,8 @@ pub(super) fn run_soon(
     )
 }
 
-/// Like [`run_soon`], with this pool.
-pub(super) fn run_soon_in(
+/// Like [`run_on_worker_or_pool`], with this pool.
+pub(super) fn run_on_worker_or_in(
     cx: &mut Cx<'_>,
     pool: &Pool,
     args: &[&[u8]],

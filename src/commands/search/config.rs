@@ -13,7 +13,7 @@ const OPTIONS: [Row; 3] = [
     ("MAXSEARCHRESULTS", "search-max-search-results", |settings| settings.results_max as u64),
     ("TIMEOUT", "search-timeout", |settings| settings.timeout_ms),
 ];
-/// Options that only lift limits which Cairn does not have, or that tune the garbage collection of Redis.
+/// Options of Redis that FT.CONFIG SET accepts and ignores.
 const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FORK_GC_RUN_INTERVAL MAXAGGREGATERESULTS \
     MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX ON_TIMEOUT WORKERS";
 const UNLIMITED: u64 = i64::MAX as u64;

@@ -28,6 +28,8 @@ use crate::types::features::Feature;
 const INDEXES_MAX: usize = 10_000;
 /// Limit for the words of a dictionary, and for the synonyms of an index. Each change saves all of them.
 const WORDS_MAX: usize = 1_000_000;
+/// Each word of a group has a copy of its name.
+const GROUP_BYTES_MAX: usize = 256;
 const NO_PERMISSION_FOR_KEY: ReplyError = ReplyError::new("NOPERM No permissions to access a key");
 
 /// What a command does if it has nothing to change, for example because the index already exists.
@@ -228,7 +230,7 @@ fn check_word_count(count: usize) -> CommandResult {
     if count > WORDS_MAX { Err(error()) } else { Ok(()) }
 }
 
-/// Replies how often `change` returns true. A dictionary without words is removed.
+/// Returns a plan whose reply is the number of added or removed words. A dictionary without words is removed.
 fn change_words(
     all: &Definitions,
     command: &str,
@@ -307,6 +309,9 @@ impl Planner {
 
     fn add_synonyms(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
         let mut index = self.permitted(indexes.find(args[1]).ok_or(NO_INDEX)?)?;
+        if args[2].len() > GROUP_BYTES_MAX {
+            return Err(ReplyError::Text(format!("ERR the name of a group can have {GROUP_BYTES_MAX} bytes").into()));
+        }
         let (synonyms, skips_scan) =
             (Arc::make_mut(&mut index.synonyms), args[3].eq_ignore_ascii_case(b"SKIPINITIALSCAN"));
         args[3 + usize::from(skips_scan)..].iter().for_each(|word| synonyms.add(args[2], word));

@@ -123,7 +123,7 @@ fn collect(
             let (hit, start) =
                 (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
             let write = |document: Document<'_>| write_hit(&mut out, scan, request, &hit, document, marker.as_ref());
-            if scan.read_document(&hit, access, write)?.transpose()?.is_some() {
+            if scan.read_document(&hit, access, write)?.map(|(outcome, _)| outcome).transpose()?.is_some() {
                 written_count += 1;
                 on_hit(&hit, out.bytes_after(start));
             } else {

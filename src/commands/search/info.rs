@@ -3,7 +3,7 @@
 use cairn_search::{Decoder, Definition, Encoder, Field, FieldKind, Language, Sorting};
 
 use super::NO_INDEX;
-use super::call::{Call, Runner, run_soon};
+use super::call::{Call, Runner, run_on_worker_or_pool};
 use super::cluster::known_definitions;
 use super::matches::Stop;
 use crate::engine::Engine;
@@ -12,11 +12,13 @@ use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
+/// A pool writes longer lists.
+const WORKER_WORDS_MAX: usize = 1000;
 const BYTES_PER_MB: f64 = (1 << 20) as f64;
 
 /// FT._LIST
 pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run_soon(cx, args, |runner, _, reply| {
+    run_on_worker_or_pool(cx, args, |runner, _, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, None)?;
         reply.set(known.iter().count());
@@ -27,10 +29,11 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// FT.SYNDUMP index
 pub fn synonyms_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run_soon(cx, args, |runner, args, reply| {
+    run_on_worker_or_pool(cx, args, |runner, args, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
         let words = known.find(args[1]).ok_or(NO_INDEX)?.synonyms.words();
+        runner.leave_worker_if(words.len() > WORKER_WORDS_MAX)?;
         reply.map(words.len());
         for (word, groups) in words {
             reply.bulk(word);
@@ -43,11 +46,13 @@ pub fn synonyms_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// FT.DICTDUMP dictionary
 pub fn dictionary_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run_soon(cx, args, |runner, args, reply| {
+    run_on_worker_or_pool(cx, args, |runner, args, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, None)?;
         let words = known.dictionary(args[1]).map(|dictionary| &dictionary.words);
-        reply.set(words.map_or(0, |words| words.len()));
+        let count = words.map_or(0, |words| words.len());
+        runner.leave_worker_if(count > WORKER_WORDS_MAX)?;
+        reply.set(count);
         words.into_iter().flatten().for_each(|word| reply.bulk(word));
         Ok(())
     })
@@ -158,7 +163,7 @@ impl<'r> Map<'_, 'r> {
 /// FT.INFO index
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let call = Call::new(cx, args);
-    run_soon(cx, args, move |runner, args, reply| {
+    run_on_worker_or_pool(cx, args, move |runner, args, reply| {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
         let index = known.find(args[1]).ok_or(NO_INDEX)?;

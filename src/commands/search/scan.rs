@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cairn_search::{Definition, Hit, Matches, Order, Query, Scorer, SearchOptions, Snapshot};
+use cairn_search::{Definition, Hit, Matches, Order, Query, Row, Scorer, SearchOptions, Snapshot};
 
 use super::call::{Call, Deadline, Runner};
 use super::content::Document;
@@ -150,13 +150,14 @@ impl Scan<'_> {
         })?
     }
 
-    /// Calls `read` with the value of a hit. Returns `None` if the key no longer matches, even after such a call.
+    /// Calls `read` with the value of a hit. Returns `None` if the key no longer matches; `read` may have run by then.
+    /// If the key has changed since the snapshot, also returns its new row.
     pub fn read_document<R>(
         &self,
         hit: &Hit<'_>,
         access: &mut SlotAccess<'_, '_>,
         mut read: impl FnMut(Document<'_>) -> R,
-    ) -> Result<Option<R>, Stop> {
+    ) -> Result<Option<(R, Option<Row>)>, Stop> {
         let found = self.read_key(hit, access, |entry| {
             let now_ms = clock::unix_ms();
             let document = Document::of(entry, now_ms)?;
@@ -171,12 +172,12 @@ impl Scan<'_> {
             self.missing_keys.borrow_mut().insert(hit.key.to_vec());
         }
         let Some((new_row, result, copy)) = found.flatten() else { return Ok(None) };
-        if let Some(row) = new_row
-            && !self.query.matches(self.definition(), &row, random::below(u64::MAX), self.must_stop)?
+        if let Some(row) = &new_row
+            && !self.query.matches(self.definition(), row, random::below(u64::MAX), self.must_stop)?
         {
             return Ok(None);
         }
-        Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))))
+        Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))).map(|result| (result, new_row)))
     }
 }
 

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cairn_search::{Decoder, Dictionary, Encoder, NamedDefinition, Word};
+use cairn_search::{Decoder, Definitions, Dictionary, Encoder, NamedDefinition, Word};
 
 use super::matches::Stop;
 use super::scan::Scan;
 use super::selection::{Arguments, Selection, Settings, error};
 use crate::base::number::parse_u64;
-use crate::engine::Engine;
 use crate::execution::CommandResult;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
@@ -21,7 +20,7 @@ pub(super) struct SpellCheck<'a> {
     words: Vec<Word>,
     distance: usize,
     /// The names of dictionaries with further suggestions, and of those with correct words.
-    included: Vec<&'a [u8]>,
+    pub included: Vec<&'a [u8]>,
     excluded: Vec<&'a [u8]>,
 }
 
@@ -59,11 +58,6 @@ impl<'a> SpellCheck<'a> {
         Ok(SpellCheck { selection, words, distance: distance as usize, included, excluded })
     }
 
-    /// Returns true if the reply needs a comparison with whole dictionaries, which cannot stop in the middle.
-    pub fn reads_dictionaries(&self) -> bool {
-        !self.included.is_empty()
-    }
-
     pub fn collect(&self, scan: &Scan<'_>) -> Result<Spellings, Stop> {
         let (matches, mut similar) = (scan.matches(None)?, Vec::new());
         for word in &self.words {
@@ -90,13 +84,9 @@ impl<'a> SpellCheck<'a> {
         Some(all)
     }
 
-    pub fn write(&self, found: Spellings, engine: &Engine, reply: &mut ReplyWriter<'_>) -> CommandResult {
-        let catalog = engine.catalog.current();
+    pub fn write(&self, found: Spellings, definitions: &Definitions, reply: &mut ReplyWriter<'_>) -> CommandResult {
         let find = |name: &&[u8]| {
-            catalog
-                .indexes
-                .dictionary(name)
-                .ok_or_else(|| ReplyError::with_quoted_bytes("Dict does not exist: ", name, ""))
+            definitions.dictionary(name).ok_or_else(|| ReplyError::with_quoted_bytes("Dict does not exist: ", name, ""))
         };
         let included: Vec<&Dictionary> = self.included.iter().map(find).collect::<Result<_, _>>()?;
         let excluded: Vec<&Dictionary> = self.excluded.iter().map(find).collect::<Result<_, _>>()?;

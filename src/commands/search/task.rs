@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_search::{Decoder, Encoder, FieldKind, NamedDefinition, Table};
+use cairn_search::{Decoder, Definitions, Encoder, FieldKind, NamedDefinition, Table};
 
 use super::aggregate::AggregateRequest;
 use super::call::Call;
@@ -77,12 +77,14 @@ impl<'a> Task<'a> {
         }
     }
 
+    /// Returns true if [`Task::write`] compares words with whole dictionaries.
+    pub fn reads_dictionaries(&self) -> bool {
+        matches!(self, Task::SpellCheck(check) if !check.included.is_empty())
+    }
+
     pub fn answer(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Answer, Stop> {
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::page(scan, request, access)?),
-            Task::SpellCheck(check) if check.reads_dictionaries() && matches!(access, SlotAccess::Until(..)) => {
-                return Err(Stop::Interrupted);
-            }
             Task::SpellCheck(check) => Answer::Spellings(check.collect(scan)?),
             Task::Aggregate(request) => Answer::Table(request.collect(scan, access)?.finish(scan.must_stop)?),
             Task::TagValues(_, field) => Answer::Tags(
@@ -121,18 +123,21 @@ impl<'a> Task<'a> {
         })
     }
 
-    /// `index` is the engine, and the name of the index.
     pub fn write(
         &self,
         answer: Answer,
         call: &Call,
-        index: (&Engine, &[u8]),
+        engine: &Engine,
+        definitions: &Definitions,
+        index: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> CommandResult {
         match (self, answer) {
             (Task::Search(request), Answer::Page(page)) => page.write(request, reply),
-            (Task::Aggregate(request), Answer::Table(table)) => return request.write(table, call, index, reply),
-            (Task::SpellCheck(check), Answer::Spellings(found)) => return check.write(found, index.0, reply),
+            (Task::Aggregate(request), Answer::Table(table)) => {
+                return request.write(table, call, engine, index, reply);
+            }
+            (Task::SpellCheck(check), Answer::Spellings(found)) => return check.write(found, definitions, reply),
             (Task::TagValues(..), Answer::Tags(tags)) => {
                 reply.set(tags.len());
                 tags.iter().for_each(|tag| reply.bulk(tag));

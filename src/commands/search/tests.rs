@@ -170,8 +170,8 @@ fn a_cursor_keeps_its_rows_for_one_user() {
     assert!(server.run_as(1, &format!("FT.CURSOR READ i {id}")).starts_with("-Cursor not found"));
     assert!(server.run_as(1, "FT.AGGREGATE i * LOAD 1 n").starts_with("*2\r\n:1\r\n"));
     assert_eq!(server.run_as(1, "FT.TAGVALS i g"), "*0\r\n");
-    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id}")), format!(":4 n 2 :{id}"));
-    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id} COUNT 5")), ":4 n 10 :0");
+    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id}")), format!(":0 n 2 :{id}"));
+    assert_eq!(words(&mut server, &format!("FT.CURSOR READ i {id} COUNT 5")), ":0 n 10 :0");
     assert_eq!(words(&mut server, &format!("FT.CURSOR DEL i {id}")), "-Cursor does not exist");
     let replies: Vec<String> = (0..129).map(|_| words(&mut server, "FT.AGGREGATE i * WITHCURSOR COUNT 1")).collect();
     assert!(replies[128].contains("at most 128 cursors"), "{}", replies[128]);

@@ -11,12 +11,18 @@ pub const CURSORS_PER_INDEX_MAX: usize = 128;
 /// Some clients read an id as a signed integer with 32 bits.
 const ID_MAX: u64 = i32::MAX as u64;
 
+/// Only this user can use a cursor, and only while it may read the same keys.
+#[derive(PartialEq, Eq)]
+pub struct Owner {
+    pub user: Vec<u8>,
+    pub key_patterns: Option<Vec<Vec<u8>>>,
+}
+
 pub struct Cursor {
     /// 0 until the cursor is stored.
     pub id: u64,
     pub index: Vec<u8>,
-    /// Only this user can use the cursor.
-    pub user: Vec<u8>,
+    pub owner: Owner,
     pub table: Table,
     /// The number of rows for a read without COUNT.
     pub count: usize,
@@ -42,8 +48,8 @@ impl Cursors {
         Some(id)
     }
 
-    pub fn take(&self, id: u64, user: &[u8]) -> Option<Cursor> {
-        let is_match = |(end_ms, cursor): &(u64, Cursor)| cursor.user == user && clock::steady_ms() < *end_ms;
+    pub fn take(&self, id: u64, owner: &Owner) -> Option<Cursor> {
+        let is_match = |(end_ms, cursor): &(u64, Cursor)| cursor.owner == *owner && clock::steady_ms() < *end_ms;
         self.0.lock().extract_if(id..=id, |_, entry| is_match(entry)).next().map(|(_, (_, cursor))| cursor)
     }
 

@@ -71,7 +71,7 @@ pub fn newest(own: &Definitions, reports: &Outcomes<Report>) -> Definitions {
     newest
 }
 
-/// Sends each node that has reported the part of `definitions` that it lacks.
+/// Sends the missing definitions to each node that has replied.
 pub fn update(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions) -> Outcomes<()> {
     let lacking = reports.iter().filter_map(|(node, report)| {
         let newer = definitions.newer_than(&report.as_ref().ok()?.definitions);

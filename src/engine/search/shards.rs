@@ -7,8 +7,9 @@ use std::thread::Thread;
 use parking_lot::Mutex;
 
 use crate::cluster::coverage::Layout;
+use crate::cluster::node::flag;
 use crate::cluster::ports::ClientAddress;
-use crate::cluster::{NodeId, Topology};
+use crate::cluster::{ClusterState, NodeId, Topology};
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::resp::{ReplyError, write_command};
@@ -75,6 +76,14 @@ impl Engine {
         let (topology, mut cached) = (self.cluster.topology()?, self.indexes.shards.layout.lock());
         cached.take_if(|(old, _)| !Arc::ptr_eq(old, &topology));
         Some(cached.get_or_insert_with(|| (topology.clone(), Arc::new(topology.layout()))).1.clone())
+    }
+
+    /// Returns true if the bus has not reached a node within the node timeout, or if the node is forgotten.
+    pub fn seems_failed(&self, node: NodeId) -> bool {
+        let is_reached = |state: &mut ClusterState| {
+            state.find(&node).is_some_and(|key| !state.node(key).has(flag::SUSPECTED | flag::FAILED))
+        };
+        self.cluster.read(is_reached) != Some(true)
     }
 
     /// Sends FT._SHARD with these arguments to a node.

@@ -18,7 +18,7 @@ pub(super) struct FirstRows<'p> {
     arrangement: &'p Arrangement,
     /// Up to twice as many as are needed.
     rows: Vec<(Age, Row)>,
-    /// If this is true, no row is needed that sorts after the one at the end of the arrangement.
+    /// True if the row before [`Arrangement::end`] is a bound. `add` drops the rows that sort after it.
     has_bound: bool,
     bytes: usize,
 }

@@ -43,6 +43,8 @@ impl<'p> Groups<'p> {
     pub fn add(&mut self, age: Age, row: &[Cell<'_>], meter: &Meter<'_>) -> Result<(), Error> {
         let key: Key<'_, '_> =
             self.grouping.keys.iter().map(|[input, _]| row[*input].as_ref().unwrap_or(NULL)).collect();
+        meter
+            .spend(row.iter().flatten().map(Scalar::heap_bytes).sum::<usize>() * self.grouping.reductions.len() / 8)?;
         if key.iter().any(|value| matches!(value, Scalar::List(_))) {
             self.add_each_item(key, age, row, meter)
         } else {
@@ -70,10 +72,11 @@ impl<'p> Groups<'p> {
 
     #[inline]
     fn add_to(&mut self, key: &[&Scalar<'_>], age: Age, row: &[Cell<'_>]) -> Result<(), Error> {
-        let (grouping, seed, mut bytes) = (self.grouping, self.seed, 0);
+        let (grouping, seed, before, mut bytes) = (self.grouping, self.seed, self.bytes, 0);
         for (reduction, state) in grouping.reductions.iter().zip(self.states(key, age)) {
             let inputs = reduction.inputs.map(|column| column.and_then(|column| row[column].as_ref()).unwrap_or(NULL));
             bytes += reduction.reducer.add(state, inputs, age, seed);
+            check_memory(before + bytes)?;
         }
         self.bytes += bytes;
         check_memory(self.bytes)

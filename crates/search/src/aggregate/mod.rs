@@ -16,7 +16,7 @@ mod run;
 mod steps;
 
 pub use self::pipeline::{Pipeline, PipelineOptions, Source};
-pub use self::run::{Aggregation, Loader, Table};
+pub use self::run::{Aggregation, Loaded, Loader, Table};
 pub use self::steps::Step;
 use crate::error::AggregateError;
 use crate::expression::Scalar;

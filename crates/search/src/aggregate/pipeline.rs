@@ -37,7 +37,7 @@ pub(super) enum Input {
     Score,
     /// The first value of the field with this number.
     Number(usize),
-    Text(usize),
+    Text(usize, Sorting),
 }
 
 /// An expression, with the column of each of its properties.
@@ -194,11 +194,12 @@ impl Builder<'_> {
         } else if keys.len() > COLUMNS_MAX {
             return Err(Error::TooMany(COLUMNS_MAX, "properties"));
         }
-        // The keys can be the results of steps after an earlier LIMIT.
-        let (mut steps, stages) = (std::mem::take(&mut self.steps), &mut self.pipeline.stages);
-        stages.last_mut().expect("there is an arrangement").steps.append(&mut steps);
         for &SortKey { property, is_descending } in keys {
             let property = self.column(property)?;
+            // If a step after an earlier LIMIT calculates the key, the steps must run before the sort.
+            if self.steps.iter().any(|step| matches!(step, RowStep::Apply(_, column) if *column == property)) {
+                self.pipeline.stages.last_mut().expect("there is an arrangement").steps.append(&mut self.steps);
+            }
             self.arrangement().keys.push(SortKey { property, is_descending });
         }
         let arrangement = self.arrangement();
@@ -280,7 +281,7 @@ impl Builder<'_> {
                 (FieldKind::Numeric, _) => self.input(Input::Number(at))?,
                 (FieldKind::Geo, _) | (_, Sorting::None) => self.source(Source::First(field.identifier.clone()))?,
                 (_, Sorting::Normalized) if has_whole => self.source(Source::First(field.identifier.clone()))?,
-                _ => self.input(Input::Text(at))?,
+                (_, sorting) => self.input(Input::Text(at, sorting))?,
             },
             None if has_whole && self.definition.key_type == KeyType::Hash => {
                 self.source(Source::First(name.into()))?
@@ -309,7 +310,7 @@ impl Builder<'_> {
             None if source == b"__key" => [self.input(Input::Key)?; 2],
             Some((at, FieldKind::Numeric, _)) if is_hash => [self.input(Input::Number(at))?; 2],
             Some((at, FieldKind::Text(_) | FieldKind::Tag(_), Sorting::Unchanged)) if is_hash => {
-                [self.input(Input::Text(at))?; 2]
+                [self.input(Input::Text(at, Sorting::Unchanged))?; 2]
             }
             None | Some((_, _, Sorting::None)) if !is_hash && self.options.shows_arrays => {
                 [self.source(Source::First(identifier.clone()))?, self.source(Source::All(identifier))?]

@@ -54,7 +54,7 @@ impl PartialEq for Ordered<'_> {
 
 impl Eq for Ordered<'_> {}
 
-/// A value of a row, with what decides about its place in an order.
+/// A value with its sort key and the age of its row.
 pub(super) struct Candidate {
     order: Scalar<'static>,
     age: Age,

@@ -8,18 +8,28 @@ use super::arrange::{FirstRows, Row, row_bytes};
 use super::group::Groups;
 use super::pipeline::{Collection, Formula, Input, Pipeline, RowStep, Stage};
 use super::{Age, Cell};
+use crate::definition::Sorting;
 use crate::error::{AggregateError as Error, ExpressionError};
 use crate::expression::Scalar;
 use crate::meter::Meter;
 use crate::search::{Hit, Match, Matches};
+use crate::text::to_lower_case;
 use crate::wire::{Decoder, Encoder};
 
 /// The work for each column of a row, in the unit of [`Meter`].
 const WORK_PER_CELL: usize = 16;
 
-/// Reads the values of [`Pipeline::sources`] from the key of a hit, in their order. Returns `None` if the key no longer
-/// matches.
-pub type Loader<'l, E> = &'l mut dyn FnMut(&Hit<'_>) -> Result<Option<Vec<Cell<'static>>>, E>;
+/// What the key of a hit has now.
+#[derive(Default)]
+pub struct Loaded {
+    /// The values of [`Pipeline::sources`], in their order.
+    pub cells: Vec<Cell<'static>>,
+    /// The indexed values, if they have changed since the snapshot.
+    pub new_row: Option<crate::Row>,
+}
+
+/// Reads the key of a hit. Returns `None` if the key no longer matches.
+pub type Loader<'l, E> = &'l mut dyn FnMut(&Hit<'_>) -> Result<Option<Loaded>, E>;
 
 enum Collector<'p> {
     Groups(Groups<'p>),
@@ -38,7 +48,7 @@ pub struct Aggregation<'p> {
 
 /// The result of a pipeline.
 pub struct Table {
-    /// The number of rows without the effect of LIMIT and MAX.
+    /// The number of matches, or of the groups of the last GROUPBY, minus the rows that FILTER has dropped.
     pub total: u64,
     /// Names with their columns.
     properties: Vec<(Vec<u8>, usize)>,
@@ -98,19 +108,26 @@ impl<'p> Aggregation<'p> {
         load: Loader<'_, E>,
         meter: &Meter<'_>,
     ) -> Result<(), E> {
+        let mut new_row = None;
         if !self.pipeline.sources.is_empty() {
-            let Some(cells) = load(&found.hit())? else {
+            let Some(loaded) = load(&found.hit())? else {
                 self.total -= 1;
                 return Ok(());
             };
-            self.pipeline.source_columns.iter().zip(cells).for_each(|(column, cell)| row[*column] = cell);
+            self.pipeline.source_columns.iter().zip(loaded.cells).for_each(|(column, cell)| row[*column] = cell);
+            new_row = loaded.new_row;
         }
         for &(input, column) in &self.pipeline.inputs {
-            row[column] = match input {
-                Input::Key => Some(Scalar::Text(found.key().into())),
-                Input::Score => Some(Scalar::Number(found.score)),
-                Input::Number(field) => found.number(field).map(Scalar::Number),
-                Input::Text(field) => found.text(field).map(|text| Scalar::Text(text.into())),
+            row[column] = match (input, &new_row) {
+                (Input::Key, _) => Some(Scalar::Text(found.key().into())),
+                (Input::Score, _) => Some(Scalar::Number(found.score)),
+                (Input::Number(field), None) => found.number(field).map(Scalar::Number),
+                (Input::Text(field, _), None) => found.text(field).map(|text| Scalar::Text(text.into())),
+                (Input::Number(field), Some(new)) => new.first_value(field).map(crate::row::number).map(Scalar::Number),
+                (Input::Text(field, Sorting::Normalized), Some(new)) => {
+                    new.first_value(field).map(|it| to_lower_case(it).into())
+                }
+                (Input::Text(field, _), Some(new)) => new.first_value(field).map(|text| text.to_vec().into()),
             };
         }
         Ok(self.add_row(found.age(), row, meter)?)

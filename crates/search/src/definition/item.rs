@@ -77,7 +77,12 @@ impl Item {
                 let mut all = vec![command(create, name, &mut definition.arguments.iter())];
                 all.extend(aliases.iter().map(|alias| command("FT.ALIASUPDATE", alias, &mut [name].into_iter())));
                 for (group, words) in synonyms.groups() {
-                    all.push(command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words)));
+                    let mut update = command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words));
+                    // Otherwise this word would be taken for the option.
+                    if update[3].eq_ignore_ascii_case(b"SKIPINITIALSCAN") {
+                        update.insert(3, b"SKIPINITIALSCAN");
+                    }
+                    all.push(update);
                 }
                 all
             }

@@ -23,8 +23,8 @@ const REMOVED_NAMES_MAX: usize = 10_000;
 /// The default is the version of a definition from a file or a primary without versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// At least the Unix time of the change, in milliseconds. So a change also wins over earlier ones that its node has
-    /// not seen.
+    /// At least the Unix time of the change, in milliseconds. So if the clocks agree, a later change wins even over
+    /// one that its node has not seen.
     counter: u64,
     /// A random number. It decides between changes at the same time.
     tie_breaker: u64,

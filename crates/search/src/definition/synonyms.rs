@@ -29,9 +29,9 @@ impl Synonyms {
         self.groups_by_word.iter()
     }
 
-    /// Returns the other words in the groups of a word.
-    pub(crate) fn of(&self, word: &[u8]) -> BTreeSet<&[u8]> {
+    /// Iterates over the other words in each group of a word.
+    pub(crate) fn of(&self, word: &[u8]) -> impl Iterator<Item = &[u8]> {
         let groups = self.groups_by_word.get(word).into_iter().flatten();
-        groups.flat_map(|group| &self.words_by_group[group]).map(Vec::as_slice).filter(|other| *other != word).collect()
+        groups.flat_map(|group| &self.words_by_group[group]).map(Vec::as_slice).filter(move |other| *other != word)
     }
 }

@@ -62,7 +62,7 @@ impl Scalar<'_> {
     }
 
     /// Returns the memory of an owned copy, without the value itself.
-    pub(crate) fn heap_bytes(&self) -> usize {
+    pub fn heap_bytes(&self) -> usize {
         match self {
             Scalar::List(items) => size_of_val(&items[..]) + items.iter().map(Scalar::heap_bytes).sum::<usize>(),
             _ => self.text_bytes(),

@@ -6,6 +6,7 @@
 //!          | @field:[longitude latitude radius unit]
 //! ```
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::lexer::{Term, Token};
@@ -107,12 +108,13 @@ impl<'a> Parser<'a> {
 
     fn word_with_synonyms(&mut self, word: Vec<u8>) -> Result<Node, QueryError> {
         let known = self.options.synonyms.filter(|_| !self.options.is_verbatim);
-        let synonyms = known.map(|synonyms| synonyms.of(&word)).unwrap_or_default();
-        let mut nodes = vec![self.word_with_stems(word)];
-        for synonym in synonyms {
+        let mut synonyms = BTreeSet::new();
+        for synonym in known.into_iter().flat_map(|known| known.of(&word)) {
             self.count_operand(synonym.len())?;
-            nodes.push(self.exact_word(synonym.to_vec()));
+            synonyms.insert(synonym.to_vec());
         }
+        let mut nodes = vec![self.word_with_stems(word)];
+        nodes.extend(synonyms.into_iter().map(|synonym| self.exact_word(synonym)));
         Ok(if nodes.len() == 1 { nodes.remove(0) } else { Kind::Or(nodes).into() })
     }
 

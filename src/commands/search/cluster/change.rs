@@ -3,6 +3,7 @@
 use cairn_search::Definitions;
 
 use crate::base::{clock, random};
+use crate::cluster::NodeId;
 use crate::commands::search::define::Plan;
 use crate::engine::Engine;
 use crate::engine::search::exchange::{self, Outcomes};
@@ -31,10 +32,12 @@ pub(in crate::commands::search) fn change_on_all_shards(
     if let Some(name) = &plan.purged {
         // The index stays until all its keys are gone. So after an error, the user can repeat the command.
         exchange::update(engine, &reports, &newest).into_values().collect::<Result<(), _>>()?;
-        let pending: Vec<_> = layout.shards.keys().map(|node| engine.ask_shard(*node, &[b"PURGE", name])).collect();
-        let has_changed = || engine.layout().is_some_and(|now| !now.shards.keys().eq(layout.shards.keys()));
-        for wait in pending {
-            wait(&|| has_changed() || redirect::check_readable(engine).is_err())?;
+        // In the first round, a key can move to a shard that is already done.
+        for _ in 0..2 {
+            let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", name]));
+            for (node, wait) in layout.shards.keys().map(send).collect::<Vec<_>>() {
+                wait(&|| engine.seems_failed(node))?;
+            }
         }
     }
     newest.merge(&newest.with_new_versions(plan.changes, clock::unix_ms(), random::below(u64::MAX)));

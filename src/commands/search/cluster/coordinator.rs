@@ -21,12 +21,12 @@ use crate::engine::search::{SlotAccess, exchange};
 use crate::execution::redirect;
 use crate::resp::{ReplyError, ReplyWriter};
 
-/// The pause after a round with a failure doubles, from the first to the last of these.
+/// The first and the longest pause between rounds. The pause doubles after each failure.
 const PAUSE_MS: [u64; 2] = [2, 100];
 /// Even without a timeout, a query fails if a shard is unavailable for this time.
 const UNAVAILABLE_MS_MAX: u64 = 30_000;
 
-/// Returns `own`. If these may be old, or if they lack the name, also asks the other shards.
+/// Returns the local definitions. If this shard has no slots or lacks `name`, merges those of the other shards.
 pub(in crate::commands::search) fn known_definitions<'d>(
     runner: &Runner<'_, '_>,
     own: &'d Definitions,
@@ -54,12 +54,13 @@ pub(in crate::commands::search) fn coordinate(
     loop {
         let index = known.find(args[1]).ok_or(NO_INDEX)?.clone();
         let task = Task::parse(kind, args, call.settings, &index)?;
+        runner.leave_worker_if(task.reads_dictionaries())?;
         let mut rounds = Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline };
         match rounds.collect_parts(runner, task.selection().timeout_ms) {
             Err(Stop::Outdated) => {}
             parts => {
                 let answer = task.join(&parts?, &|| (runner.is_cancelled)() || deadline.is_over())?;
-                return Ok(task.write(answer, call, (engine, &index.name), reply)?);
+                return Ok(task.write(answer, call, engine, &known, &index.name, reply)?);
             }
         }
     }
@@ -105,7 +106,7 @@ impl Rounds<'_, '_> {
                         let slots = question.assignment.slots.range_text();
                         failure = Some(format!("The node {} does not serve the slots {slots:.100}", node.as_str()));
                     }
-                    Ok(ShardAnswer::OtherVersion) => failure = Some(self.agree_with(runner, node)?),
+                    Ok(ShardAnswer::OtherVersion) => failure = Some(self.sync_definition_with(runner, node)?),
                     Err(ShardError::Unavailable(reason)) => failure = Some(reason),
                     Err(ShardError::Failed(error)) => return Err(error.into()),
                 }
@@ -121,6 +122,7 @@ impl Rounds<'_, '_> {
                 }
             } else if is_building {
                 self.deadline.reset();
+                failing_since_ms = None;
             }
             if (runner.is_cancelled)() || self.deadline.is_over() {
                 return Err(Stop::Interrupted);
@@ -156,6 +158,7 @@ impl Rounds<'_, '_> {
             let must_stop = || {
                 (runner.is_cancelled)()
                     || self.deadline.is_over()
+                    || engine.seems_failed(node)
                     || redirect::check_readable(engine).is_err()
                     || engine.layout().is_some_and(|now| is_replaced(&now))
             };
@@ -167,7 +170,7 @@ impl Rounds<'_, '_> {
 
     /// Called if a node has another version of the definition. Fails with [`Stop::Outdated`] if a newer one exists.
     /// Otherwise updates the node, and returns a reason for the next round.
-    fn agree_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
+    fn sync_definition_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
         let (engine, name) = (runner.engine, &ItemName::Index(self.index.name.clone()));
         let version = self.known.version(name);
         self.known.to_mut().merge(&engine.catalog.current().indexes);

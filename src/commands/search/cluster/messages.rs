@@ -7,7 +7,7 @@ use crate::commands::search::call::Call;
 use crate::commands::search::task::Kind;
 use crate::resp::Protocol;
 
-/// Changes if the parts of a release differ from those of earlier ones.
+/// The version of the message format. Increase it if the encoding of a question or a part changes.
 const FORMAT: u64 = 1;
 
 /// What a shard needs beside the arguments of the client.

@@ -8,7 +8,7 @@ use super::messages::{Question, ShardAnswer};
 use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
-use crate::commands::search::call::{Call, Deadline, Runner, run_soon_in};
+use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
 use crate::commands::search::define::remove_keys;
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
@@ -25,7 +25,7 @@ use crate::types::features::Feature;
 /// After this time, a shard reports that it is still building the index.
 const BUILD_WAIT_MS: u64 = 200;
 
-/// The node that asks acts for any of its users. So it needs the permission for all keys.
+/// Fails unless the caller may read all keys, because a coordinator sends the queries of all its users.
 fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !cx.engine().cluster.is_enabled() && !cx.session.has_final_writes() {
         Err(ReplyError::new("ERR This instance has cluster support disabled"))
@@ -74,7 +74,7 @@ pub fn shard_query(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
     let mut call = Call { reads_replicas: false, ..Call::new(cx, args) };
     let question = Question::decode(args[2], &mut call).ok_or(DAMAGED_MESSAGE)?;
-    run_soon_in(cx, &cx.engine().pool, args, move |runner, args, reply| {
+    run_on_worker_or_in(cx, &cx.engine().pool, args, move |runner, args, reply| {
         reply.bulk(&answer(&call, &question, runner, &args[3..], &Deadline::default())?.encode());
         Ok(())
     })
