@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the replies of FT.SEARCH, FT.AGGREGATE and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
+"""Compares the replies of queries and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
 
     tests/modules/search_commands.py SERVER MODULES        MODULES is a folder with rejson.so and redisearch.so
 
