@@ -18,8 +18,6 @@ from servers import Client, Server, redis_with_json
 DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
 DELETES = ("JSON.DEL", "JSON.FORGET")
-ARRAY_OF_NUMBERS = re.compile(rb"\[-?\d[\d.,e+-]*\]")
-NOT_A_NUMBER_ERRORS = (b"-ERR numeric overflow\r\n", b"-ERR result is not a number\r\n")
 MARK = "selected"
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
@@ -59,6 +57,28 @@ def has_deleted_each_once(redis, path, before, reply, after):
     return reply == b":%d\r\n" % count and parse(after) == ([rest] if rest else [])
 
 
+def arrays_of_numbers(value, path="$"):
+    """Yields the path of each array that has only numbers."""
+    if isinstance(value, list) and value and all(type(item) in (int, float) for item in value):
+        yield path
+    elif isinstance(value, dict | list):
+        for step, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from arrays_of_numbers(item, f"{path}[{json.dumps(step, ensure_ascii=False)}]")
+
+
+def repeat_with_plain_arrays(redis, client, command):
+    """Redis stores an array of numbers in a special form, and has faults there. An array that once had another value
+    keeps the plain form. Runs the command again on such arrays, and returns the reply and the document."""
+    redis("DEL", command[1])
+    redis("COPY", "before", command[1])
+    for key in ("{k}1", "{k}2"):
+        for document in parse(redis.raw("JSON.GET", key)):
+            for path in arrays_of_numbers(document):
+                redis.raw("JSON.ARRAPPEND", key, path, "null")
+                redis.raw("JSON.ARRPOP", key, path)
+    return comparable(client.raw(*command)), redis.raw("JSON.GET", command[1])
+
+
 def is_known_difference(redis, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
@@ -71,22 +91,14 @@ def is_known_difference(redis, command, replies, documents):
     return (
         # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
         (expected.startswith(b"-") and of_redis != before)
-        # Redis cannot clear an element of an array of numbers, or merge into it.
-        or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
-        # Redis finds no element of an array of numbers equal to the value of another path.
-        or (re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments)) and ARRAY_OF_NUMBERS.search(before))
         or (found == expected and has_huge_integer and differ_only_in_huge_numbers(of_redis, of_cairn))
         # Redis can miss the last digit of a long float. Python reads it exactly.
         or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
-        # Inside an array of numbers, Redis has another error for a result that is not a number.
-        or (replies == NOT_A_NUMBER_ERRORS and of_redis == of_cairn == before and ARRAY_OF_NUMBERS.search(before))
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
         # If a path selects an element twice, Redis also deletes the next one. It can also miscount nested values.
         or (is_nested_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
-        # In an array of integers, Redis goes past the largest signed integer.
-        or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
     )
 
 
@@ -98,6 +110,8 @@ def compare(cairn, redis, commands, lines):
     for protocol, command in commands:
         key = command[1]
         before = redis.client.raw("JSON.GET", key)
+        redis.client("DEL", "before")
+        redis.client("COPY", key, "before")
         try:
             expected = comparable(clients[protocol][1].raw(*command))
         except ConnectionError:
@@ -115,7 +129,16 @@ def compare(cairn, redis, commands, lines):
         if "EXPAND" in command and own == after and sorted(found.split()) == sorted(expected.split()):
             lines.append([protocol, command, None])
             continue
-        if not is_known_difference(redis.client, command, (expected, found), (before, after, own)):
+        try:
+            is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
+            if not is_known:
+                expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
+                is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
+        except ConnectionError:
+            print(f"Redis has crashed at {str(command)[:200]}")
+            lines.append(RESET)
+            return
+        if not is_known and (expected, after) != (found, own):
             cells = (str(one)[:300] for one in (command, before, expected, after, found, own))
             yield "RESP{} {}\n  before {}\n  Redis  {} {}\n  Cairn  {} {}".format(protocol, *cells)
         for server in (cairn, redis):
