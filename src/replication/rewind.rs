@@ -171,7 +171,7 @@ impl RewindState {
         let Some(extra) = self.extra_slots() else { return };
         *self = match if let RewindState::Retry { failures, .. } = self { *failures + 1 } else { 1 } {
             ATTEMPTS_MAX => RewindState::GivenUp,
-            failures => RewindState::Retry { failures, slots: Box::new(union(&extra, more_slots)) },
+            failures => RewindState::Retry { failures, slots: Box::new(extra.union(more_slots)) },
         };
     }
 
@@ -181,10 +181,6 @@ impl RewindState {
             *self = RewindState::Ready;
         }
     }
-}
-
-fn union(one: &SlotSet, other: &SlotSet) -> SlotSet {
-    one.iter().chain(other.iter()).collect()
 }
 
 /// The slots whose content differs between this server and the primary, at one offset of the stream.
@@ -233,7 +229,7 @@ impl DivergedSlots {
         if self.0.iter().all(|slot| slots.contains(slot)) {
             return Ok(());
         }
-        Err(RewindError::MoreSlots(Box::new(union(&self.0, slots))))
+        Err(RewindError::MoreSlots(Box::new(self.0.union(slots))))
     }
 }
 
@@ -263,7 +259,7 @@ impl RewindPlan {
     /// Plans to copy the diverged slots and `extra`, which is the result of [`RewindState::extra_slots`]. Fails if a
     /// copy is needed and the primary cannot send it.
     pub fn new(branch: Branch, database: u16, diverged: DivergedSlots, extra: &SlotSet) -> Result<Self, RewindError> {
-        let copied = if diverged.0.is_empty() { SlotSet::default() } else { union(&diverged.0, extra) };
+        let copied = if diverged.0.is_empty() { SlotSet::default() } else { diverged.0.union(extra) };
         if !copied.is_empty() && !branch.has_slot_copies {
             return Err(RewindError::NoSlotCopies);
         }

@@ -146,6 +146,16 @@ impl Replica {
 
     /// Runs the step that changes the slots. `before_read` is called before each read of a temporary file.
     fn rewind(&self, copy: &str, before_read: &dyn Fn() -> io::Result<()>) -> Result<(), RewindError> {
+        self.rewind_after(|| (), copy, before_read)
+    }
+
+    /// Like [`Replica::rewind`]. Calls `prepare` between the plan and the change.
+    fn rewind_after(
+        &self,
+        prepare: impl FnOnce(),
+        copy: &str,
+        before_read: &dyn Fn() -> io::Result<()>,
+    ) -> Result<(), RewindError> {
         let (engine, end) = (&self.engine, point("b", &[SHARED, MISSED]));
         let primary = History { earlier: vec![point("a", &[SHARED])], end: end.clone() };
         let branch = Branch { point: point("a", &[SHARED]), primary_history: primary.clone(), has_slot_copies: true };
@@ -157,6 +167,7 @@ impl Replica {
         }
         let file = |bytes| WatchedFile(Cursor::new(bytes), before_read);
         let mut files = RewindFiles { missed: file(encode(MISSED)), copy: file(encode_copy(&start, copy)) };
+        prepare();
         change_slots(engine, self.log.as_ref(), self.generation(), &rewind, &mut files)
     }
 
@@ -216,8 +227,9 @@ fn fail_at_each(operation: DiskOperation) {
     for skip in 0.. {
         let disk = new_disk();
         let replica = Replica::diverged(Some(&disk));
-        disk.plan_failure(operation, skip, u64::MAX, libc::EIO);
-        let outcome = replica.rewind(COPY, &|| Ok(()));
+        // A thread of the log can also meet the failure. Before the plan, this would prevent the rewind.
+        let outcome =
+            replica.rewind_after(|| disk.plan_failure(operation, skip, u64::MAX, libc::EIO), COPY, &|| Ok(()));
         let (state, _) = replica.check_whole();
         let values = match skip % 2 {
             0 => Replica::start(Some(&disk.after_crash(skip))).values(),
@@ -253,8 +265,8 @@ fn after_a_failure_the_old_data_set_is_electable_and_can_rewind_again() {
     let failed = replica.rewind("SET {a}1 0,LPUSH {a}1 x", &|| Ok(()));
     assert!(matches!(failed, Err(RewindError::CommandFailed)));
     assert_eq!((replica.check_whole(), replica.is_electable()), ((OLD, true), true));
-    disk.plan_failure(DiskOperation::Write, 0, u64::MAX, libc::ENOSPC);
-    assert!(matches!(replica.rewind(COPY, &|| Ok(())), Err(RewindError::Disk(_))));
+    let fill_disk = || disk.plan_failure(DiskOperation::Write, 0, u64::MAX, libc::ENOSPC);
+    assert!(matches!(replica.rewind_after(fill_disk, COPY, &|| Ok(())), Err(RewindError::Disk(_))));
     assert_eq!((replica.check_whole(), replica.is_electable()), ((OLD, true), true));
 
     let replica = Replica::start(Some(&disk.after_kill()));
