@@ -155,7 +155,12 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
         run(&mut server, r#"JSON.SET k $ {"list":[{"n":1},{"n":2},{}],"map":{"a":{"n":1}}}"#);
         assert_eq!(run(&mut server, "JSON.NUMINCRBY k $.list[?(@.n>1)].n 1"), "$3 [3]");
         assert!(run(&mut server, "JSON.DEL k $.map[?(@.n==1)]").contains("another meaning"));
-        for line in ["JSON.SET k $.list[*].n 0", "JSON.DEL k $.list[-7]", "JSON.ARRTRIM k $.list -1 -1"] {
+        for line in [
+            "JSON.SET k $.list[*].n 0",
+            "JSON.DEL k $.list[-7]",
+            "JSON.ARRTRIM k $.list -1 -1",
+            "JSON.NUMINCRBY k $.*[1,0].n 0",
+        ] {
             assert_eq!(run(&mut server, line).contains("another meaning"), dialect == Dialect::Valkey, "{line}");
         }
         server.captured_effects();

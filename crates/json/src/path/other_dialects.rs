@@ -20,6 +20,8 @@ pub(super) fn has_same_meaning(steps: &[Step<'_>], value: Value<'_>, dialect: Di
             array.is_some_and(|array| array.values().all(|element| has_same_meaning_in_valkey(filter, element)))
         }
         Step::Index(index) => array.is_none_or(|array| *index >= -(array.len() as i64)),
+        // Valkey ends a union at the first item for which a later step fails.
+        Step::Union(_) if steps.len() > 1 => false,
         Step::Union(choices) => choices.chunks(1).all(|choice| has_same_meaning(choice, value, dialect)),
         Step::Name(_) | Step::Slice { .. } | Step::All | Step::Descendants => true,
     }
