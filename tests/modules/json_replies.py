@@ -67,7 +67,7 @@ def arrays_of_numbers(value, path="$"):
 
 
 def repeat_with_plain_arrays(redis, client, command):
-    """Redis stores an array of numbers in a special form, and has faults there. An array that once had another value
+    """Redis stores an array of numbers in a special form, and has faults there. An array that once held a null
     keeps the plain form. Runs the command again on such arrays, and returns the reply and the document."""
     redis("DEL", command[1])
     redis("COPY", "before", command[1])
