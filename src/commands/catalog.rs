@@ -52,7 +52,8 @@ pub(super) fn merge_indexes(cx: &mut Cx<'_>, definitions: &Definitions) -> Comma
     Ok(())
 }
 
-/// Removes all indexes and dictionaries, before a flush. In a cluster, a primary with slots removes them on the other shards too.
+/// Removes all indexes and dictionaries, before a flush.
+/// In a cluster, a primary with slots also removes them on the other shards.
 pub(super) fn remove_all_indexes(cx: &mut Cx<'_>) -> CommandResult {
     let catalog = cx.engine().catalog.current();
     let (removals, layout) = (catalog.indexes.removals(), cx.engine().layout());

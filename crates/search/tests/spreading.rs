@@ -55,7 +55,7 @@ fn simulate(random: &mut Random, has_skew: bool) {
                     .for_each(|at| send(&nodes[at / NODE_COUNT].clone(), &mut nodes[at % NODE_COUNT]));
                 (nodes[one], last_failover_ms) = (replicas[one].clone(), now_ms);
             }
-            // Only the newest commands go on. So older ones end at any step.
+            // Only the last two commands continue. So an older command can stop at any step.
             _ => {
                 let Some(number) = commands.len().checked_sub(1 + random.below(2)) else { continue };
                 let Command { name, nodes: reached, step, known, .. } = &mut commands[number];

@@ -150,7 +150,7 @@ impl Definitions {
         definitions
     }
 
-    /// Returns the part that `other` lacks, or has in an older version.
+    /// Returns the entries that are missing in `other`, or older there.
     pub fn newer_than(&self, other: &Definitions) -> Definitions {
         let newer = self.entries.iter().filter(|(name, entry)| other.version(name) < Some(entry.version));
         Definitions::of(newer.map(|(name, entry)| (name.clone(), entry.clone())).collect())

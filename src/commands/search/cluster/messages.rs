@@ -22,7 +22,7 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// Also encodes what the query needs of its client, and of the configuration of this node.
+    /// Encodes the question, and also the protocol, the key patterns and the settings of `call`.
     pub fn encode(&self, call: &Call) -> Vec<u8> {
         let mut encoder = Encoder::default();
         encoder.number(FORMAT);
