@@ -49,12 +49,35 @@ def without_marks(value):
     return rest if isinstance(value, dict) else list(rest.values()), count
 
 
-def has_deleted_each_once(redis, path, before, reply, after):
-    """Lets Redis mark the values that the path selects. Returns true if exactly these are gone."""
-    redis("JSON.SET", "marked", "$", before.partition(b"\n")[2])
+def cleared_at_marks(value, marked):
+    """Returns the value after clearing it wherever `marked` has MARK, and the number of changed places."""
+    if marked == MARK:
+        empty = 0 if type(value) in (int, float) else type(value)() if isinstance(value, dict | list) else value
+        return (value, 0) if empty == value else (empty, 1)
+    if not isinstance(value, dict | list):
+        return value, 0
+    steps = value if isinstance(value, dict) else range(len(value))
+    results = {step: cleared_at_marks(value[step], marked[step]) for step in steps}
+    items = {step: item for step, (item, _) in results.items()}
+    return items if isinstance(value, dict) else list(items.values()), sum(count for _, count in results.values())
+
+
+def mark(redis, path):
+    """Lets Redis replace the values that the path selects in the old document by MARK, and returns the result."""
+    redis("COPY", "before", "marked", "REPLACE")
+    make_arrays_plain(redis, "marked")
     redis("JSON.SET", "marked", path, json.dumps(MARK), "XX")
-    rest, count = without_marks(json.loads(redis("JSON.GET", "marked")))
+    return json.loads(redis("JSON.GET", "marked"))
+
+
+def has_deleted_each_once(redis, path, reply, after):
+    rest, count = without_marks(mark(redis, path))
     return reply == b":%d\r\n" % count and parse(after) == ([rest] if rest else [])
+
+
+def has_cleared_each_once(redis, path, before, reply, after):
+    rest, count = cleared_at_marks(*parse(before), mark(redis, path))
+    return reply == b":%d\r\n" % count and parse(after) == [rest]
 
 
 def arrays_of_numbers(value, path="$"):
@@ -66,17 +89,34 @@ def arrays_of_numbers(value, path="$"):
             yield from arrays_of_numbers(item, f"{path}[{json.dumps(step, ensure_ascii=False)}]")
 
 
-def repeat_with_plain_arrays(redis, client, command):
+def make_arrays_plain(redis, key):
     """Redis stores an array of numbers in a special form, and has faults there. An array that once held a null
-    keeps the plain form. Runs the command again on such arrays, and returns the reply and the document."""
+    keeps the plain form."""
+    for document in parse(redis.raw("JSON.GET", key)):
+        for path in arrays_of_numbers(document):
+            redis.raw("JSON.ARRAPPEND", key, path, "null")
+            redis.raw("JSON.ARRPOP", key, path)
+
+
+def repeat_with_plain_arrays(redis, client, command):
+    """Runs the command again on the old document, and returns the reply and the new document."""
     redis("DEL", command[1])
     redis("COPY", "before", command[1])
     for key in ("{k}1", "{k}2"):
-        for document in parse(redis.raw("JSON.GET", key)):
-            for path in arrays_of_numbers(document):
-                redis.raw("JSON.ARRAPPEND", key, path, "null")
-                redis.raw("JSON.ARRPOP", key, path)
-    return comparable(client.raw(*command)), redis.raw("JSON.GET", command[1])
+        make_arrays_plain(redis, key)
+    if command[0] != "JSON.MERGE":
+        return comparable(client.raw(*command)), redis.raw("JSON.GET", command[1])
+    # JSON.MERGE can go on inside its own patch. So the numbers of the patch are strings for this command.
+    patch = json.loads(command[3], parse_int="#{}".format, parse_float="#{}".format)
+    reply = comparable(client.raw(*command[:3], json.dumps(patch)))
+    text = re.sub(rb'"#([-.\d]+)"', rb"\1", redis("JSON.GET", command[1]))
+    return reply, b"$%d\r\n%s\r\n" % (len(text), text)
+
+
+def has_failed_whole(replies, documents):
+    """Returns true if both servers have the same error, and only Redis has kept the changes before it."""
+    (expected, found), (before, of_redis, of_cairn) = replies, documents
+    return expected.startswith(b"-") and found == expected and of_redis != of_cairn == before
 
 
 def is_known_difference(redis, command, replies, documents):
@@ -85,20 +125,23 @@ def is_known_difference(redis, command, replies, documents):
     name, _, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
-    is_nested_delete = name in DELETES and ".." in arguments[0] and before != b"$-1\r\n"
+    descents = arguments[0].count("..") if name in DELETES and before != b"$-1\r\n" else 0
+    is_nested_delete = descents > 1 or (descents == 1 and of_redis == of_cairn)
+    has_failed_or_agrees = expected.startswith(b"-") or of_redis == of_cairn
+    is_nested_clear = name == "JSON.CLEAR" and has_several and of_redis != before and has_failed_or_agrees
     has_long_float = name == "JSON.SET" and re.search(r"\d\.\d{16}", arguments[1])
     has_huge_integer = json_commands.has_huge_integer(command)
     return (
-        # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
-        (expected.startswith(b"-") and of_redis != before)
+        has_failed_whole(replies, documents)
         or (found == expected and has_huge_integer and differ_only_in_huge_numbers(of_redis, of_cairn))
         # Redis can miss the last digit of a long float. Python reads it exactly.
         or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
-        # Redis counts a cleared value twice, and replies for another one of several arrays.
-        or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
+        # Redis counts a cleared value twice, and fails at values inside a value that it has cleared.
+        or (is_nested_clear and has_cleared_each_once(redis, arguments[0], before, found, of_cairn))
+        # Redis replies for another one of several arrays.
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
         # If a path selects an element twice, Redis also deletes the next one. It can also miscount nested values.
-        or (is_nested_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
+        or (is_nested_delete and has_deleted_each_once(redis, arguments[0], found, of_cairn))
     )
 
 
@@ -129,15 +172,10 @@ def compare(cairn, redis, commands, lines):
         if "EXPAND" in command and own == after and sorted(found.split()) == sorted(expected.split()):
             lines.append([protocol, command, None])
             continue
-        try:
-            is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
-            if not is_known:
-                expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
-                is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
-        except ConnectionError:
-            print(f"Redis has crashed at {str(command)[:200]}")
-            lines.append(RESET)
-            return
+        is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
+        if not is_known:
+            expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
+            is_known = has_failed_whole((expected, found), (before, after, own))
         if not is_known and (expected, after) != (found, own):
             cells = (str(one)[:300] for one in (command, before, expected, after, found, own))
             yield "RESP{} {}\n  before {}\n  Redis  {} {}\n  Cairn  {} {}".format(protocol, *cells)

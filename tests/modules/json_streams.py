@@ -4,7 +4,8 @@
     tests/modules/json_streams.py SERVER MODULES    MODULES is a folder with rejson.so, rejson-2.so and valkey-json.so
 
 Cairn also has a replica of its own. Each write must give an equal document on both, or fail. A write with a plain path
-must not fail. Then each Redis follows a replica of Cairn, and must have an equal document after each write.
+must not fail. Then each Redis follows Cairn, directly and through a replica, and must have an equal document after each
+write.
 """
 
 import argparse
@@ -12,7 +13,7 @@ import json
 import re
 import sys
 from contextlib import ExitStack
-from itertools import islice
+from itertools import islice, pairwise
 from random import Random, randrange
 
 import json_commands
@@ -73,8 +74,9 @@ def wait_for_offset(replica, offset):
     wait_until("the replica has the write", lambda: int(replica.client.info("slave_repl_offset")) >= offset, 0.0002)
 
 
-def compare(peer, middle, cairn, commands, counts):
+def compare(peer, cairns, commands, counts):
     """Yields each difference. Ends early if the peer crashes."""
+    middle, cairn = cairns
     follow(middle, peer)
     follow(cairn, middle)
     failures = "0"
@@ -100,13 +102,14 @@ def compare(peer, middle, cairn, commands, counts):
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
 
-def compare_way_back(redis, middle, cairn, commands, counts):
-    """Yields each difference. `middle` passes the stream on to Redis."""
-    follow(middle, cairn)
-    follow(redis, middle)
-    wait_until("the replica is online", lambda: "state=online" in (middle.client.info("slave0") or ""))
-    # The request for results goes with the first of these acknowledgements, so it arrives before the second.
-    for _ in range(2):
+def compare_way_back(redis, cairns, commands, counts):
+    """Yields each difference. The last of `cairns` is the primary. The others pass its stream on to Redis."""
+    cairn = cairns[-1]
+    for replica, primary in reversed(list(pairwise([redis, *cairns]))):
+        follow(replica, primary)
+    wait_until("the replica is online", lambda: "state=online" in (cairns[0].client.info("slave0") or ""))
+    # A replica sends its request for results with the first of these acknowledgements, so it arrives before the second.
+    for _ in range(2 * len(cairns[1:])):
         cairn.client("INCR", "count")
         cairn.client("WAIT", 1, 0)
     for start, command in commands:
@@ -122,7 +125,7 @@ def compare_way_back(redis, middle, cairn, commands, counts):
         if found != expected or is_refused:
             cells = (command, start, expected, "refused" if is_refused else found)
             yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
-    assert middle.client.info("sync_full") == "1"
+    assert all(server.client.info("sync_full") == "1" for server in cairns)
 
 
 def random_writes(arguments, name):
@@ -146,15 +149,17 @@ def main():
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
     differences, options = [], ("--propagation-error-behavior", "ignore", "--repl-diskless-sync-delay", 0)
-    parts = [(name, name, compare) for name in PEERS_WITH_JSON]
-    parts += [(f"back to {name}", name, compare_way_back) for name in ("redis8", "redis-stack")]
-    for title, name, compare_writes in parts:
+    parts = [(name, name, compare, 2) for name in PEERS_WITH_JSON]
+    for name in ("redis8", "redis-stack"):
+        parts.append((f"back to {name}", name, compare_way_back, 1))
+        parts.append((f"back to {name} through a replica", name, compare_way_back, 2))
+    for title, name, compare_writes, cairn_count in parts:
         commands, counts, found = random_writes(arguments, name), [0, 0], []
         while commands.gi_frame and len(found) < DIFFERENCES_MAX:
             with ExitStack() as servers:
                 peer = servers.enter_context(PEERS_WITH_JSON[name](arguments.modules, "--repl-diskless-sync-delay", 0))
-                cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(2)]
-                found += islice(compare_writes(peer, *cairns, commands, counts), DIFFERENCES_MAX)
+                cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(cairn_count)]
+                found += islice(compare_writes(peer, cairns, commands, counts), DIFFERENCES_MAX)
         print(f"{title}: {counts[False]} writes have run, {counts[True]} have failed")
         assert counts[False] > 2 * counts[True]
         differences += [f"{title}: {text}" for text in found[:DIFFERENCES_MAX]]
