@@ -29,7 +29,7 @@ LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
-LONG_peers := replication-peers tls-clients json-clients web-tests
+LONG_peers := replication-peers tls-clients json-clients search-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
 LONG_soak := soak
 LONG_packages := package-tests
@@ -44,7 +44,7 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle
+    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -132,6 +132,10 @@ tls-clients: test-build ## Run real clients over TLS, and move from Redis 8.8 an
 json-clients: test-build ## Run the JSON functions of four client libraries, on one server and in a cluster
 	$(STAGE) 'Real clients with JSON'
 	tests/clients/documents $(TEST_SERVER)
+
+search-clients: test-build ## Run applications on redis-om for Python and for Node, which use indexes
+	$(STAGE) 'Real clients with indexes'
+	tests/clients/indexes $(TEST_SERVER)
 
 json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis, Redis Stack and Valkey and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, rejson-2.so and valkey-json.so))

@@ -36,24 +36,27 @@ def install(name, inputs, *steps):
     sys.exit(f"tests/clients: {' '.join(map(str, result.args))} failed:\n{result.stdout}{result.stderr}")
 
 
-def python(*script):
-    """Returns the command for a script, or for the interpreter alone."""
-    wanted = HERE / "python" / "requirements.txt"
-    venv = WORK / "venv"
-    install("redis-py", [wanted], [sys.executable, "-m", "venv", "--clear", venv],
+def python(*script, folder="python"):
+    """Returns the command for a script, or for the interpreter alone. Each folder has its own packages."""
+    wanted = HERE / folder / "requirements.txt"
+    name = folder.replace("/", "-")
+    venv = WORK / name.replace("python", "venv")
+    install(name.replace("python", "redis-py"), [wanted], [sys.executable, "-m", "venv", "--clear", venv],
             [venv / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "-r", wanted])
-    return [venv / "bin" / "python", *(HERE / "python" / name for name in script)]
+    return [venv / "bin" / "python", *(HERE / folder / file for file in script)]
 
 
-def node(script):
+def node(script, folder="node"):
     """Copies the scripts to the directory with the installed modules, because node searches modules next to the script.
+    Each folder has its own modules.
     """
-    home = WORK / "node"
+    name = folder.replace("/", "-")
+    home = WORK / name
     home.mkdir(parents=True, exist_ok=True)
-    manifests = [HERE / "node" / "package.json", HERE / "node" / "package-lock.json"]
-    for file in [*manifests, *(HERE / "node").glob("*.mjs")]:
+    manifests = [HERE / folder / "package.json", HERE / folder / "package-lock.json"]
+    for file in [*manifests, *(HERE / folder).glob("*.mjs")]:
         shutil.copy(file, home)
-    install("node", manifests, ["npm", "ci", "--prefix", home, "--no-audit", "--no-fund", "--ignore-scripts"])
+    install(name, manifests, ["npm", "ci", "--prefix", home, "--no-audit", "--no-fund", "--ignore-scripts"])
     return ["node", home / script]
 
 
