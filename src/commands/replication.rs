@@ -366,9 +366,15 @@ mod tests {
                 functions: true,
                 dialect: RdbDialect::Valkey,
                 moment_ms: None,
-                missing: [Feature::Redis8Data, Feature::Redis8Commands, Feature::Json, Feature::Search]
-                    .into_iter()
-                    .collect()
+                missing: [
+                    Feature::Redis8Data,
+                    Feature::Redis8Commands,
+                    Feature::Json,
+                    Feature::Search,
+                    Feature::DeepJson
+                ]
+                .into_iter()
+                .collect()
             }
         );
     }

@@ -155,8 +155,8 @@ impl ReplicaOptions {
     fn shows_lack_of(&self, feature: Feature) -> bool {
         if self.supports_slot_copy {
             // An older Cairn would stop at the first such write, and could no longer take over.
-            let lacks =
-                feature == Feature::Json && !self.supports_json || feature == Feature::Search && !self.supports_search;
+            let is_json = matches!(feature, Feature::Json | Feature::DeepJson);
+            let lacks = is_json && !self.supports_json || feature == Feature::Search && !self.supports_search;
             return lacks && self.supports_psync2 && !self.rdb_only;
         }
         self.skips_unknown_commands()
@@ -173,6 +173,7 @@ impl ReplicaOptions {
                 Feature::JsonPaths | Feature::IndexVersions => false,
                 // The module of Valkey has other commands and another format.
                 Feature::Search => self.has_version,
+                Feature::DeepJson => true,
             }
     }
 

@@ -101,11 +101,18 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     match arguments.peer {
         Some(Peer::Redis7) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[]),
         Some(Peer::Valkey) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry]),
-        Some(Peer::RedisStack) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::Json]),
+        Some(Peer::RedisStack) => {
+            file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::Json, Feature::Search])
+        }
         Some(Peer::ValkeyJson) => {
             file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Json])
         }
-        Some(Peer::Redis8) | None => {}
+        Some(Peer::Redis8) => {
+            file.writer().leaves_out = |db, entry| {
+                why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Redis8Data, Feature::Json, Feature::Search])
+            }
+        }
+        None => {}
     }
     let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
         Ok(missing_slots) => missing_slots,
@@ -146,6 +153,7 @@ fn why_unfit(db: DbIndex, entry: EntryRef<'_>, features: &[Feature]) -> Option<S
         ValueType::Hash => format!("the hash {key} in database {db} has fields that expire"),
         ValueType::Stream => format!("the stream {key} in database {db} has idempotent producers or released entries"),
         ValueType::Array => format!("the key {key} in database {db} is an array"),
+        _ if feature == Feature::DeepJson => format!("the key {key} in database {db} has more than 127 levels of JSON"),
         ValueType::Json => format!(
             "the key {key} in database {db} is a JSON document, which needs --for redis8, redis-stack or valkey-json"
         ),

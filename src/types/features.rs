@@ -19,10 +19,11 @@ pub enum Feature {
     JsonPaths,
     Search,
     IndexVersions,
+    DeepJson,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 10] = [
+    pub const ALL: [Feature; 11] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -33,6 +34,7 @@ impl Feature {
         Feature::JsonPaths,
         Feature::Search,
         Feature::IndexVersions,
+        Feature::DeepJson,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -72,7 +74,7 @@ impl Feature {
             Feature::FieldExpiry => Some("HPEXPIREAT"),
             Feature::Hsetex => Some("HSETEX"),
             Feature::Redis8Data => Some("XNACK"),
-            Feature::LuaServerName | Feature::JsonPaths | Feature::IndexVersions => None,
+            Feature::LuaServerName | Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson => None,
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -86,9 +88,12 @@ impl Feature {
             Feature::FieldExpiry => Some(12),
             Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
             Feature::Redis8Data => Some(14),
-            Feature::LuaServerName | Feature::Json | Feature::JsonPaths | Feature::Search | Feature::IndexVersions => {
-                None
-            }
+            Feature::LuaServerName
+            | Feature::Json
+            | Feature::JsonPaths
+            | Feature::Search
+            | Feature::IndexVersions
+            | Feature::DeepJson => None,
         }
     }
 
@@ -105,6 +110,7 @@ impl Feature {
             Feature::JsonPaths => "path-writes",
             Feature::Search => "search",
             Feature::IndexVersions => "index-versions",
+            Feature::DeepJson => "deep-values",
         }
     }
 
@@ -118,8 +124,9 @@ impl Feature {
             Feature::Redis8Commands => "the writes of newer commands of Redis 8",
             Feature::Json => "JSON documents",
             Feature::JsonPaths => "JSON writes that have another result in Redis",
-            Feature::Search => "indexes",
+            Feature::Search => "indexes or suggestions",
             Feature::IndexVersions => "the versions of indexes in a cluster",
+            Feature::DeepJson => "JSON documents with more than 127 levels",
         }
     }
 
@@ -133,7 +140,7 @@ impl Feature {
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
-            Feature::JsonPaths | Feature::IndexVersions => "Cairn",
+            Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson => "Cairn",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.8 or later",
         }
     }

@@ -70,8 +70,8 @@ impl ValueKind for JsonKind {
         "raw"
     }
 
-    fn feature(_: EntryRef<'_>) -> Option<Feature> {
-        Some(Feature::Json)
+    fn feature(entry: EntryRef<'_>) -> Option<Feature> {
+        Some(if root_of(entry).is_deeper_than(Limits::CLIENT.depth) { Feature::DeepJson } else { Feature::Json })
     }
 
     fn is_empty(_: EntryRef<'_>) -> bool {

@@ -176,6 +176,38 @@ fn a_replica_without_json_is_protected() {
     check(&mut replica.client(), "DBSIZE => :0");
 }
 
+#[test]
+fn a_document_that_is_too_deep_for_redis_is_named() {
+    let (directory, deep) = (Directory::new(), "[".repeat(127) + &"]".repeat(127));
+    let mut commands = Vec::new();
+    for command in [["JSON.SET", "k", "$", "{\"a\":1}"], ["JSON.MSET", "k", "$.a", &deep]] {
+        cairn::resp::write_command(&mut commands, &command);
+    }
+    fs::create_dir(directory.path("data")).unwrap();
+    fs::write(directory.path("data/appendonly.aof"), commands).unwrap();
+    // Redis 8 skips the second write, and Redis Stack runs it.
+    let (data, socket) = (directory.text("data"), directory.text("socket"));
+    let exit =
+        run_to_exit(&["--dir", &data, "--port", "0", "--unixsocket", &socket, "--aof-load-json-dialect", "redis8"], "");
+    assert!(exit.output.contains("another meaning"), "{}", exit.output);
+    let primary =
+        directory.serve("data", &["--aof-load-json-dialect", "redis-stack", "--repl-diskless-sync-delay", "0"]);
+    let _redis = Server::start_redis(&[
+        "--replicaof",
+        &format!("127.0.0.1 {}", primary.port()),
+        "--rename-command",
+        "LSET",
+        "JSON.MERGE",
+    ]);
+    let mut client = primary.client();
+    wait_until("the sync is refused", || {
+        client.run("INFO replication").text().contains("refused_replica_lacks:deep-values")
+    });
+    drop(primary);
+    cairn(&["export", &data, "--rdb", &directory.text("dump.rdb"), "--for", "redis8"])
+        .expect(2, "more than 127 levels");
+}
+
 /// The probe finds JSON.MERGE, so this Redis seems to have JSON. It stores each JSON.SET as a field of a hash.
 fn redis_replica_of(server: &Server) -> Server {
     let address = format!("127.0.0.1 {}", server.port());

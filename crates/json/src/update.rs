@@ -83,8 +83,12 @@ impl<F> Targets<F> {
     /// Fails if the document cannot take `bytes` and `depth` more at each target.
     #[inline]
     fn check_room(&self, root: Value<'_>, bytes: usize, depth: usize, limits: &Limits) -> Result<(), Error> {
-        if self.found.first().is_some_and(|(_, deepest, _)| deepest.len() + depth > limits.depth) {
+        let new_depth = self.found.first().map_or(0, |(_, deepest, _)| deepest.len() + depth);
+        if new_depth > limits.depth {
             return Err(Error::TooDeep);
+        } else if new_depth > Limits::CLIENT.depth && limits.dialect.can_be_redis_8() {
+            // Redis 8 can skip such a write, and still send it to its replicas.
+            return Err(Error::OtherMeaning);
         }
         let total = bytes.saturating_mul(self.found.len()).saturating_add(root.memory_bytes());
         if total > limits.bytes { Err(Error::TooLarge) } else { Ok(()) }

@@ -78,6 +78,13 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Returns true if more than `depth` arrays and objects are inside each other. Reads only the large values.
+    pub fn is_deeper_than(self, depth: usize) -> bool {
+        let has_room = self.memory_bytes() > depth * HEADER_BYTES;
+        let container = has_room.then(|| self.as_container()).flatten();
+        container.is_some_and(|it| depth == 0 || it.values().any(|value| value.is_deeper_than(depth - 1)))
+    }
+
     /// Returns true if the value, as a member of a merge patch, would remove a member.
     pub(crate) fn removes_member(self) -> bool {
         match self.view() {
