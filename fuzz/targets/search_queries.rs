@@ -5,17 +5,20 @@
 //! - A definition comes back from its stored form.
 //! - The hits do not depend on the segments.
 //! - A pipeline accepts its own part.
+//! - The input is also a message of another shard, and a list of suggestions.
 #![no_main]
 
 use std::sync::Arc;
 
 use cairn_search::{
-    AggregateError, Aggregation, Definition, Definitions, Dialect, Expression, Index, Item, Marker, NamedDefinition,
-    Order, Pipeline, PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions, Snapshot, Step, Summary,
+    AggregateError, Aggregation, Completion, Definition, Definitions, Dialect, Expression, Index, Item, Marker,
+    NamedDefinition, Order, Pipeline, PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions,
+    Snapshot, Step, Suggestion, Suggestions, Summary,
 };
 use libfuzzer_sys::fuzz_target;
 
-const SCHEMA: &[u8] = b"SCHEMA t TEXT SORTABLE INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO";
+const SCHEMA: &[u8] =
+    b"SCHEMA t TEXT SORTABLE INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO s GEOSHAPE u TEXT PHONETIC dm:en";
 
 fn definition(line: &[u8]) -> Option<Definition> {
     Definition::parse(line.split(|byte| *byte == b' ').map(<[u8]>::to_vec).collect()).ok()
@@ -52,13 +55,22 @@ fn aggregate(definition: &Definition, snapshot: &Snapshot, text: &[u8], part: &[
     joined.finish(options.must_stop).map(drop)
 }
 
+fn complete(prefix: &[u8], texts: &[&[u8]]) {
+    let mut all = Suggestions::default();
+    texts.iter().for_each(|text| all.insert(Suggestion { text, score: 1.0, payload: b"" }));
+    let count = |is_fuzzy| all.complete(Completion { prefix, is_fuzzy, count: 99 }, &|| false).unwrap().len();
+    assert!(count(false) <= count(true) && count(true) <= all.len());
+}
+
 fuzz_target!(|input: &[u8]| {
+    cairn::commands::search::read_as_each_message(input);
     let lines: Vec<&[u8]> = input.split(|byte| *byte == b'\n').take(40).collect();
     let [first, text, values @ ..] = &lines[..] else { return };
     if let Ok(expression) = Expression::parse(text) {
         let value = |index: usize| values.get(index).map(|value| Scalar::Text((*value).into()));
         let _ = expression.evaluate(&(0..expression.properties().len()).map(value).collect::<Vec<_>>());
     }
+    complete(text, values);
     let definition = Arc::new(definition(first).or_else(|| definition(SCHEMA)).expect("the schema is valid"));
     let named =
         NamedDefinition { aliases: [first.to_vec()].into(), ..NamedDefinition::new(text.to_vec(), definition.clone()) };

@@ -11,7 +11,7 @@ mod json;
 mod list;
 mod replication;
 pub mod script;
-mod search;
+pub mod search;
 mod server;
 mod set;
 mod stream;

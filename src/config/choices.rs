@@ -66,6 +66,8 @@ choices! {
     SnapshotDialect { Auto = "auto", Redis = "redis", Valkey = "valkey" }
     /// The kind of server that has logged the JSON writes of an append-only file.
     JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
+    /// What a query does after its timeout.
+    OnTimeout { Fail = "fail", Return = "return" }
     /// Whether snapshots with an unknown version are refused.
     VersionCheck { Strict = "strict", Relaxed = "relaxed" }
     /// Whether a node ends if it cannot write nodes.conf.

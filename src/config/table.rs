@@ -603,8 +603,10 @@ section "Indexes" {
     /// Limit for the offset plus the count of LIMIT in FT.SEARCH.
     search_max_search_results: usize = 1_000_000, "search-max-search-results", Integer(0, LONG_MAX), [MUTABLE],
         Supported;
-    /// Milliseconds after which a query without the option TIMEOUT fails. 0 means never. Redis has 500, and then
-    /// replies with a part of the hits.
+    /// With `return`, FT.SEARCH and FT.AGGREGATE reply with a part of their results after the timeout, or if a shard
+    /// does not answer. Only RESP3 has a warning for this. Redis has `return`.
+    search_on_timeout: OnTimeout = OnTimeout::Fail, "search-on-timeout", Enum(OnTimeout::NAMES), [MUTABLE], Supported;
+    /// Milliseconds after which a query without the option TIMEOUT ends. 0 means never. Redis has 500.
     search_timeout: u64 = 10_000, "search-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
 }
 

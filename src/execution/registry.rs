@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use super::keys::{KeyPositions, KeyRange, key_range_and_positions};
 use super::name_index::NameIndex;
-use super::spec::{self, Categories, CommandSpec, FLAG_NAMES, Flags, category};
+use super::spec::{self, Categories, CommandGroup, CommandSpec, FLAG_NAMES, Flags, category};
 
 /// Index of a command in [`all`]. The subcommands directly follow their parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,6 +67,11 @@ impl Command {
     /// Returns true if the command can have keys.
     pub fn has_keys(&self) -> bool {
         self.spec.key_finder.is_some() || self.spec.keys.iter().any(|key| key.flags & super::keys::NOT_KEY == 0)
+    }
+
+    /// Returns true for the commands of indexes. Those of suggestions have keys, like other commands.
+    pub fn is_about_index(&self) -> bool {
+        self.spec.group == CommandGroup::Search && !self.has_keys()
     }
 
     /// Returns the names of the flags in COMMAND INFO.

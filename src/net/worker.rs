@@ -156,6 +156,9 @@ pub fn start(
                 tokio::task::spawn_local(retry_unserved_keys(worker_thread.clone()));
                 tokio::task::spawn_local(send_to_replicas(worker_thread.engine.clone(), index));
                 tokio::task::spawn_local(release_old_logs(worker_thread.clone()));
+                if index == 0 {
+                    tokio::task::spawn_local(remove_idle_indexes(worker_thread.clone()));
+                }
                 if worker_thread.engine.statistics.workers.len() > 1 {
                     tokio::task::spawn_local(help_with_expiry(worker_thread.clone()));
                 }
@@ -234,6 +237,14 @@ async fn help_with_expiry(worker_thread: Rc<WorkerThread>) {
         for _ in (0..SLICES).take_while(|_| run_slice()) {
             tokio::time::sleep(PAUSE).await;
         }
+    }
+}
+
+/// Removes temporary indexes. This is a command that writes, so it needs a worker.
+async fn remove_idle_indexes(worker_thread: Rc<WorkerThread>) {
+    loop {
+        worker_thread.engine.indexes.idle_found.notified().await;
+        crate::commands::search::remove_idle_indexes(&mut worker_thread.shared.borrow_mut().executor);
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) fn check_restorable(version: &TablespaceVersion, moment_ms: u64) -> R
     }
 }
 
-/// Writes the data set as it was at `moment_ms` to a new log in the directory `into`. The new log also gets the current
+/// Writes the data set as it was at `moment_ms` to a new log in the directory `into`. The new log also gets the
 /// catalog, if it can be read. Calls `step` for each slot. After an error, no new log remains.
 pub fn restore(
     offline_log: &OfflineLog,
@@ -66,8 +66,7 @@ pub fn restore(
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
-    let functions = offline_log.functions.iter().flatten().map(Vec::as_slice);
-    let written = catalog::file::write(functions, storage)
+    let written = catalog::file::write(offline_log.catalog_for_moment(moment_ms).iter().map(Vec::as_slice), storage)
         .and_then(|_| write_slots(offline_log, &last_sequences, storage.clone(), step));
     let stats = written.map_err(|error| format!("{}: {error}", into.display()))?;
     new.activate().map(|()| stats)

@@ -388,7 +388,7 @@ impl PersistenceService {
         self.update_log_status(log.as_deref());
         self.check_save_points(&config);
         self.retry_log();
-        self.engine.indexes.cursors.remove_idle();
+        self.engine.check_idle_indexes();
     }
 
     /// Turns the log on if an earlier attempt has failed, for example because the disk was full.

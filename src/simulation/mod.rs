@@ -16,6 +16,7 @@
 //! |---|---|
 //! | the keys with marks are the result of some writes, in their order and with whole transactions | after each step |
 //! | servers at the same position have the same stored keys, including expired keys | after each step |
+//! | each index has the present values of its keys | after each step |
 //! | a replica gives up its position only if a client has written to it | after each step |
 //! | the keys and the written offset of a primary stay the same during a pause | after each step |
 //! | a kill or a stop loses no change of this server | at each start |

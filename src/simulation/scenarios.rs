@@ -242,12 +242,20 @@ fn random_steps_of_two_or_three_servers() {
         with_log(|| {
             let mut world = World::new(rng.next_u64(), directory, machine_count, DURABILITIES[(seed & 1) as usize]);
             world.step(Step::Heal);
+            let has_index = seed % 5 >= 3;
+            if has_index {
+                world.create_index();
+            }
             for _ in 0..RANDOM_STEPS {
                 let step = match rng.below(100) < timed_percent {
                     true => random_timed_step(&mut rng, machine_count, world.primary()),
                     false => random_step(&mut rng, machine_count, world.primary(), crashes),
                 };
                 with_next_steps(&mut rng, step, world.primary()).into_iter().for_each(|step| world.step(step));
+                // FLUSHALL may have removed the index.
+                if has_index && matches!(step, Step::Heal) {
+                    world.create_index();
+                }
             }
             world.step(Step::Heal);
             world.finish();

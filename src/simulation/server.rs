@@ -74,6 +74,7 @@ impl Server {
             let _exclusive_guard = engine.global_lock.lock_exclusive();
             engine.become_replica_of(primary.into());
         }
+        engine.run_no_index_jobs();
         engine.persistence.begin_loading(0);
         let loaded = host.enter(|| PersistenceService::load(&engine, host.path()));
         let service = loaded.unwrap_or_else(|reason| panic!("the start is refused: {reason}"));

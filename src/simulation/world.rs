@@ -286,6 +286,7 @@ impl World {
         }
         if host.last_crash().is_none() {
             self.checks.check_data_set(id, &seen, host.path());
+            server.engine().check_indexes();
         }
         self.checks.sync_reasons.has_short_history |= report.has_loaded_full_sync;
         if let Some(crash) = host.last_crash() {
@@ -309,6 +310,16 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Gives all servers an index, unless they have it. They must be healed.
+    pub fn create_index(&mut self) {
+        let endpoint =
+            clients::send(self.server(self.primary).unwrap(), &["FT._CREATEIFNX i SCHEMA id NUMERIC".into()]);
+        self.run(self.primary);
+        self.step(Step::Heal);
+        endpoint.close();
+        assert!(self.ids().all(|id| self.server(id).unwrap().engine().indexes.find(b"i").is_some()));
     }
 
     /// Runs a command of the operator. It must succeed, unless the machine crashes.

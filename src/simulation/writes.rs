@@ -69,7 +69,7 @@ fn single(rng: &mut Rng, mark: &str) -> String {
         1 => format!("SET {} {mark} EX 100000", key(rng, "string")),
         2 | 3 => format!("APPEND {} {mark}", key(rng, "text")),
         4 => format!("RPUSH {} {mark}", key(rng, "list")),
-        5 => format!("HSET {} {mark} value", key(rng, "hash")),
+        5 => format!("HSET {} {mark} value id {}", key(rng, "hash"), &mark[1..mark.len() - 1]),
         6 => format!("SADD {} {mark}", key(rng, "set")),
         _ => format!("ZINCRBY {} 1 {mark}", key(rng, "zset")),
     }

@@ -23,10 +23,11 @@ pub enum ValueType {
     Stream = 5,
     Array = 6,
     Json = 7,
+    Suggestions = 8,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 8] = [
+    pub const ALL: [ValueType; 9] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -35,6 +36,7 @@ impl ValueType {
         ValueType::Stream,
         ValueType::Array,
         ValueType::Json,
+        ValueType::Suggestions,
     ];
 }
 

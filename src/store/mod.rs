@@ -47,6 +47,7 @@ mod slot_changes;
 pub mod sort;
 pub mod spin_lock;
 pub mod stream;
+pub mod suggestions;
 mod value_facts;
 pub mod value_reader;
 pub mod zset;

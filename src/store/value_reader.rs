@@ -67,6 +67,11 @@ pub enum Item<'a> {
     StreamStart,
     /// The place for the counters of a stream and its number of groups.
     StreamCounters,
+    Suggestion {
+        text: &'a [u8],
+        score: f32,
+        payload: &'a [u8],
+    },
     /// Bytes that a [`Snapshot`] has encoded for RDB data.
     Bytes(&'a [u8]),
     /// The name of a command from a [`Snapshot`], and its arguments after the key.

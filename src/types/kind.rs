@@ -30,6 +30,7 @@ macro_rules! with_kind {
             Stream: stream::StreamKind,
             Array: array::ArrayKind,
             Json: json::JsonKind,
+            Suggestions: suggestions::SuggestionsKind,
         )
     };
     ($value_type:expr, $kind:ident => $body:expr; $($variant:ident: $module:ident::$name:ident,)*) => {

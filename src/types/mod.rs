@@ -17,6 +17,7 @@ pub mod redis_digest;
 mod set;
 pub mod stream;
 mod string;
+mod suggestions;
 #[cfg(test)]
 pub(crate) mod testing;
 mod zset;

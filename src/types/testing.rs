@@ -13,6 +13,7 @@ pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> St
         ValueType::Stream => format!("XADD {key} 1-* field {text}"),
         ValueType::Array => format!("ARSET {key} {} {text}", 2 * number),
         ValueType::Json => format!(r#"JSON.MERGE {key} $ {{"m{number}":{{"text":"{text}","list":[{number},null]}}}}"#),
+        ValueType::Suggestions => format!("FT.SUGADD {key} word{number} {number}.1 PAYLOAD {text}"),
     }
 }
 
@@ -30,6 +31,9 @@ pub fn change_item(value_type: ValueType, key: &str, number: u64, text: &str) ->
         ValueType::Array => [format!("ARDEL {key} {}", 2 * number), format!("ARINSERT {key} {text}")],
         ValueType::Json => {
             [format!("JSON.DEL {key} $.m{number}"), format!("JSON.ARRAPPEND {key} $.m{number}.list 0.1")]
+        }
+        ValueType::Suggestions => {
+            [format!("FT.SUGDEL {key} word{number}"), format!("FT.SUGADD {key} word{number} -{number}.1 INCR")]
         }
     };
     choices[number as usize % 2].clone()

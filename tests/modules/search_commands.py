@@ -20,6 +20,8 @@ FT.ALTER h SCHEMA ADD l GEO body TEXT INDEXEMPTY
 FT.CREATE j ON JSON FILTER @n>0 LANGUAGE german SCORE 0.5 NOFREQS SCHEMA $.n AS n NUMERIC $.t[*] AS t TAG \
   $.s AS s TEXT SORTABLE
 FT.CREATE m PREFIX 1 d: SCHEMA t TEXT WEIGHT 2 body TEXT n NUMERIC
+FT.CREATE o PREFIX 1 o: TEMPORARY 3600 PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en f GEOSHAPE FLAT s GEOSHAPE
+FT.CREATE z PREFIX 1 z: LANGUAGE chinese SCHEMA t TEXT
 FT.ALIASADD a j
 FT.ALIASADD b j
 FT.ALIASUPDATE a h
@@ -33,6 +35,15 @@ HSET e:3 t Zed n -3
 JSON.SET j1 $ '{"n":1.5,"t":["a","b"],"s":"Häuser","o":{"x":true},"b":true,"z":null}'
 JSON.SET j2 $ '{"n":2,"t":["b"],"s":"Boot"}'
 JSON.SET j3 $ '{"n":0}'
+HSET o:1 t 'Jon Smith' p abcd f 'POLYGON((0 0,9 0,9 9,0 9,0 0),(4 4,4 6,6 6,6 4,4 4))' s 'POINT(5 10.02)'
+HSET o:2 t 'John Smyth' p abce f 'POINT(5 5)' s 'POLYGON((0 0,0 10,10 10,10 0,0 0))'
+HSET z:1 t 数据可以同步
+FT.SUGADD words 'Hello World' 1 PAYLOAD p
+FT.SUGADD words hello 2
+FT.SUGADD words hello 1.5 INCR
+FT.SUGADD words Ärger 0.1
+FT.SUGADD words gone 1
+FT.SUGDEL words gone
 FT.DROPINDEX gone
 """
 QUERIES = """
@@ -52,6 +63,14 @@ h * LIMIT 0 0
 h hounds NOCONTENT
 m 'hello run' HIGHLIGHT TAGS [ ] RETURN 2 t body
 h * LIMIT 5 5
+o john WITHSCORES NOCONTENT
+o smith HIGHLIGHT RETURN 1 t
+o * SCORER HAMMING PAYLOAD abce WITHSCORES NOCONTENT
+o '@f:[WITHIN $p]' PARAMS 2 p 'POLYGON((-1 -1,9 0,9 9,0 9,-1 -1))' DIALECT 2 NOCONTENT SORTBY t
+o '@f:[DISJOINT $p]' PARAMS 2 p 'POINT(9 9)' DIALECT 2 NOCONTENT
+o '@s:[CONTAINS $p]' PARAMS 2 p 'POINT(4 10.02)' DIALECT 2 NOCONTENT
+o '@s:[INTERSECTS $p]' PARAMS 2 p 'POLYGON((4 10.01,4 11,6 11,6 10.01,4 10.01))' DIALECT 2 NOCONTENT SORTBY t
+z 同步 HIGHLIGHT
 j haus
 j @t:{b} SORTBY s
 j * SORTBY n DESC RETURN 7 n t s $.o $.b $.z $.t
@@ -87,7 +106,7 @@ def fill(client):
 def replies(server):
     """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
     found = {}
-    for name in "hjm":
+    for name in "hjmoz":
         wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
     for protocol in (2, 3):
         client = Client(server.port, protocol)
@@ -95,7 +114,10 @@ def replies(server):
             found[protocol, query] = client.raw("FT.SEARCH", *shlex.split(query))
         for pipeline in PIPELINES.strip().splitlines():
             found[protocol, pipeline] = client.raw("FT.AGGREGATE", *shlex.split(pipeline))
-        for name in "hj":
+        for prefix in ("", "hel", "HELLO", "är", "hal FUZZY"):
+            words = ("FT.SUGGET", "words", *prefix.split(" "), "WITHSCORES", "WITHPAYLOADS")
+            found[protocol, words] = client.raw(*words)
+        for name in "hjo":
             info = client.raw("FT.INFO", name)
             found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]
     for command in (("FT.SYNDUMP", "h"), ("FT.DICTDUMP", "extra")):
@@ -144,7 +166,9 @@ def move(what, start_source, start_target):
             flush_other_database(source)
             assert_same(f"{what}: flush of another database", expected, early)
         source.client("FT.DROPINDEX", "m")
-        source.client("FT.DROPINDEX", "h", "DD")
+        source.client("DEL", "words")
+        for name in "hoz":
+            source.client("FT.DROPINDEX", name, "DD")
         assert source.client("WAIT", 2, 0) == b"2"
         assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")
         flush_other_database(source)

@@ -74,6 +74,68 @@ fn stored_synonyms_dictionaries_and_versions_are_read() {
     }
 }
 
+/// `tests/fixtures/make-search-options` has written the files.
+#[test]
+fn stored_suggestions_shapes_and_removed_indexes_are_read() {
+    let conversation = r#"
+        FT.SUGGET words he WITHPAYLOADS => ["Hello" "greeting" "help" nil]
+        FT.SEARCH i "john @area:[CONTAINS $p]" PARAMS 2 p "POINT(2 1)" DIALECT 2 NOCONTENT => [:1 "k"]
+    "#;
+    let (snapshot, directory) = (DataDirectory::new(), Directory::new());
+    fs::copy(fixture("search-options-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
+    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
+    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+    for file in fs::read_dir(fixture("search-options-v1")).unwrap().map(|entry| entry.unwrap()) {
+        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+    }
+    check(&mut directory.serve("data", &[]).client(), conversation);
+    let entry = fs::read(fixture("search-options-v1/removed-indexes")).unwrap();
+    assert!(entry.windows(4).any(|bytes| bytes == b"gone"));
+}
+
+#[test]
+fn a_restore_brings_back_the_indexes_that_were_removed_later() {
+    let directory = Directory::new();
+    let server = directory.serve("data", &["--log-retention", "3600"]);
+    let mut client = server.client();
+    check(&mut client, &format!("FT.CREATE gone SCHEMA a TAG\nFT.DROPINDEX gone\n{SAMPLE}"));
+    let (moment, address) = (crate::backup::moment(), format!("127.0.0.1:{}", server.port()));
+    check(&mut client, "FLUSHALL\nFT._LIST => []");
+    cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &moment]).expect(0, "4 keys");
+    cairn(&["restore", &directory.text("backup"), "--server", &address]).expect(0, "Restored 4 keys");
+    assert_has_sample(&server);
+    check(&mut client, "FT.DROPINDEX users");
+    drop(server);
+    cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("earlier")]).expect(0, "");
+    assert_has_sample(&directory.serve("earlier", &[]));
+}
+
+#[test]
+fn an_idle_temporary_index_is_removed_with_its_keys() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let replica = Server::start_with(&["--replicaof", &format!("127.0.0.1 {}", primary.port())]);
+    wait_for_link(&mut replica.client());
+    let conversation = "MULTI\nFT.CREATE short TEMPORARY 1 PREFIX 1 a SCHEMA g TAG\nHSET a g x\nHSET b g x
+        FT.CREATE long TEMPORARY 3600 PREFIX 1 b SCHEMA g TAG\nEXEC\nWAIT 1 0 => :1\nFT._EXPIRE long => contains \"no idle\"";
+    check(&mut primary.client(), conversation);
+    wait_until("the index is gone", || replica.client().run("FT._LIST").items().len() == 1);
+    [primary, replica].iter().for_each(|server| check(&mut server.client(), "FT._LIST => [+long]\nKEYS * => [\"b\"]"));
+}
+
+#[test]
+fn a_timeout_gives_a_part_only_on_request() {
+    let server = Server::start();
+    let mut client = server.client();
+    fill(&mut client, 5000);
+    check(&mut client, "FT.CREATE i SCHEMA n NUMERIC color TAG");
+    client.hello(Protocol::Resp3);
+    let slow_steps = "APPLY upper(@color) AS color ".repeat(500);
+    let line = format!("FT.AGGREGATE i * TIMEOUT 1 {slow_steps}GROUPBY 0 REDUCE COUNT 0 AS count");
+    check(&mut client, &format!("{line} => contains \"Timeout\"\nCONFIG SET search-on-timeout return"));
+    assert_eq!(client.run(&line).field("warning").items()[0].text(), "Timeout limit was reached");
+    assert_eq!(client.run("FT.SEARCH i * TIMEOUT 0").field("warning").items(), []);
+}
+
 #[test]
 fn definitions_survive_a_kill_and_reach_replicas_and_backups() {
     let (data, directory) = (DataDirectory::new(), Directory::new());

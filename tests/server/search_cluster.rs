@@ -102,12 +102,36 @@ fn a_node_that_was_away_gets_the_changes() {
     nodes[2].server.kill();
     check(&mut nodes[0].server.client(), &format!("FT.DROPINDEX gone => +OK\n{CREATE}"));
     check(&mut nodes[1].server.client(), "FT.SEARCH i * TIMEOUT 50 => contains \"CLUSTERDOWN\"\nSAVE");
+    let mut client = nodes[1].server.client();
+    client.hello(Protocol::Resp3);
+    check(&mut client, "CONFIG SET search-on-timeout return");
+    let (part, count) =
+        (client.run("FT.SEARCH i *"), nodes[0].run("DBSIZE").integer() + nodes[1].run("DBSIZE").integer());
+    assert_eq!((part.field("total_results").integer(), part.field("warning").items().len()), (count, 1));
     nodes[1].server.kill();
     check(&mut nodes[0].server.client(), "FT.CREATE minority SCHEMA a TAG => contains \"CLUSTERDOWN\"\nSAVE");
     nodes[0].server.kill();
     nodes.iter_mut().for_each(Node::restart);
     nodes.iter().for_each(|node| wait_for_indexes(node, &["i"]));
     nodes[2].server.client().wait_for("FT.SEARCH i * LIMIT 0 0", &Reply::Array(vec![Reply::Integer(30)]));
+}
+
+#[test]
+fn changes_on_several_nodes_at_once_are_all_kept() {
+    let nodes = start_cluster("ccc", 3);
+    fill(&nodes, 10);
+    check(&mut nodes[0].server.client(), "FT.CREATE short TEMPORARY 1 PREFIX 1 d: SCHEMA n NUMERIC => +OK");
+    std::thread::scope(|scope| {
+        for (number, mut client) in nodes.iter().map(|node| node.server.client()).enumerate() {
+            scope.spawn(move || {
+                (0..10).for_each(|word| check(&mut client, &format!("FT.DICTADD d {number}-{word} => :1")))
+            });
+        }
+    });
+    nodes.iter().for_each(|node| assert_eq!(node.run("FT.DICTDUMP d").items().len(), 30));
+    // Each node also tries to remove the temporary index.
+    nodes.iter().for_each(|node| wait_for_indexes(node, &[]));
+    nodes.iter().for_each(|node| assert_eq!(node.run("DBSIZE"), Reply::Integer(0)));
 }
 
 #[test]

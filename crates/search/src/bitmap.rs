@@ -42,10 +42,38 @@ impl Bitmap {
     /// Iterates in ascending order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = u32> {
-        self.0.iter().zip((0..).step_by(64)).flat_map(|(word, first)| {
-            let words = std::iter::successors(Some(*word), |word| Some(word & word.wrapping_sub(1)));
-            words.take_while(|word| *word != 0).map(move |word| first + word.trailing_zeros())
+        let (mut words, mut rest, mut end) = (self.0.iter(), 0_u64, 0);
+        std::iter::from_fn(move || {
+            while rest == 0 {
+                (rest, end) = (*words.next()?, end + 64);
+            }
+            let bit = rest.trailing_zeros();
+            rest &= rest - 1;
+            Some(end - 64 + bit)
         })
+    }
+
+    /// Returns the documents in ascending order.
+    pub fn list(&self) -> Vec<u32> {
+        // Most words have few documents. Writing a fixed number for each word avoids branches that are hard to predict.
+        const PER_STEP: usize = 4;
+        let count = self.count();
+        let (mut documents, mut end) = (vec![0; count + PER_STEP], 0);
+        for (&word, first) in self.0.iter().zip((0..).step_by(64)) {
+            let mut rest = word;
+            loop {
+                for document in &mut documents[end..end + PER_STEP] {
+                    *document = first + rest.trailing_zeros();
+                    end += usize::from(rest != 0);
+                    rest &= rest.wrapping_sub(1);
+                }
+                if rest == 0 {
+                    break;
+                }
+            }
+        }
+        documents.truncate(count);
+        documents
     }
 
     pub fn retain(&mut self, mut is_kept: impl FnMut(u32) -> bool) {
@@ -75,5 +103,32 @@ impl Bitmap {
 
     pub fn memory_bytes(&self) -> usize {
         self.0.capacity() * size_of::<u64>()
+    }
+}
+
+/// Finds the index of a document in an ascending list, in constant time.
+pub struct ListIndex(Vec<ListWord>);
+
+/// 32 documents: one bit for each that is in the list, and the index of the first such document.
+#[derive(Clone, Copy, Default)]
+struct ListWord {
+    bits: u32,
+    first_index: u32,
+}
+
+impl ListIndex {
+    pub fn new(documents: &[u32]) -> ListIndex {
+        let mut words = vec![ListWord::default(); documents.last().map_or(0, |last| *last as usize / 32 + 1)];
+        for (index, document) in documents.iter().enumerate().rev() {
+            let word = &mut words[*document as usize / 32];
+            *word = ListWord { bits: word.bits | 1 << (document % 32), first_index: index as u32 };
+        }
+        ListIndex(words)
+    }
+
+    #[inline(always)]
+    pub fn find(&self, document: u32) -> Option<usize> {
+        let (ListWord { bits, first_index }, bit) = (*self.0.get(document as usize / 32)?, 1 << (document % 32));
+        (bits & bit != 0).then(|| (first_index + (bits & (bit - 1)).count_ones()) as usize)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::shape::Shape;
+
 /// The first bytes of a user's input, for an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excerpt(String);
@@ -64,6 +66,7 @@ impl fmt::Display for DefinitionError {
 pub enum RowError {
     InvalidNumber { field: usize, value: Excerpt },
     InvalidPlace { field: usize, value: Excerpt },
+    InvalidShape { field: usize, value: Excerpt },
     WrongType { field: usize, expected: &'static str },
     Path { field: usize, error: cairn_json::Error },
     TooLarge { field: usize },
@@ -75,6 +78,7 @@ impl RowError {
         match self {
             RowError::InvalidNumber { field, .. }
             | RowError::InvalidPlace { field, .. }
+            | RowError::InvalidShape { field, .. }
             | RowError::WrongType { field, .. }
             | RowError::Path { field, .. }
             | RowError::TooLarge { field } => *field,
@@ -87,6 +91,9 @@ impl fmt::Display for RowError {
         match self {
             RowError::InvalidNumber { value, .. } => write!(out, "Invalid numeric value: '{value}'"),
             RowError::InvalidPlace { value, .. } => write!(out, "Invalid longitude and latitude: '{value}'"),
+            RowError::InvalidShape { value, .. } => {
+                write!(out, "Invalid shape '{value}': expected {}", Shape::EXPECTED)
+            }
             RowError::WrongType { expected, .. } => write!(out, "Invalid JSON type: expected {expected}"),
             RowError::Path { error, .. } => error.fmt(out),
             RowError::TooLarge { .. } => write!(out, "The indexed values of the document are larger than 64 MB"),

@@ -13,30 +13,34 @@ mod bitmap;
 mod definition;
 mod error;
 mod expression;
-mod geo;
 mod index;
 mod marking;
 mod meter;
 mod number;
+mod place;
 mod query;
 mod row;
 mod search;
 mod segment;
+mod shape;
+mod suggestions;
 mod text;
 mod wire;
 
 pub use aggregate::{Aggregation, Cell, Loaded, Loader, Pipeline, PipelineOptions, Source, Step, Table};
 pub use definition::{
-    Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition, Sorting,
-    Synonyms, TagOptions, TextOptions, Version,
+    Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition, Promise,
+    Sorting, Synonyms, TagOptions, TextOptions, Version,
 };
 pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics};
 pub use marking::{Marker, Summary};
 pub use number::parse_number;
-pub use query::{Dialect, Query, QueryOptions, Word};
+pub use query::{Dialect, Expander, Query, QueryOptions, Word};
 pub use row::Row;
 pub use search::{Hit, Hits, Match, Matches, Order, Scorer, SearchOptions, SortValue};
+pub use shape::Coordinates;
+pub use suggestions::{Completion, Suggestion, Suggestions};
 pub use text::Language;
 pub use wire::{Decoder, Encoder};

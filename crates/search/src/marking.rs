@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::{Kind, Query};
-use crate::text::{Language, Pattern, Stemmer, for_each_word_at};
+use crate::text::{Language, Pattern, Stemmer, for_each_word_at, indexed_sound};
 
 /// Limit for a marked text. The tags can be long.
 const BYTES_MAX: usize = 1 << 30;
@@ -26,6 +26,7 @@ pub struct Marker<'q> {
     terms: BTreeSet<&'q [u8]>,
     patterns: Vec<&'q Pattern>,
     stemmer: Stemmer,
+    has_sounds: bool,
 }
 
 struct Token {
@@ -35,10 +36,14 @@ struct Token {
 
 impl<'q> Marker<'q> {
     pub fn new(query: &'q Query, language: Language) -> Marker<'q> {
-        let mut marker = Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language) };
+        let mut marker =
+            Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language), has_sounds: false };
         query.root.visit(&mut |kind| {
             match kind {
-                Kind::Word { word, stems, .. } => marker.terms.extend(stems.iter().chain([word]).map(Vec::as_slice)),
+                Kind::Word { word, stems, sound, .. } => {
+                    marker.terms.extend(stems.iter().chain(sound).chain([word]).map(Vec::as_slice));
+                    marker.has_sounds |= sound.is_some();
+                }
                 Kind::Words { pattern, .. } => marker.patterns.push(pattern),
                 _ => {}
             }
@@ -49,8 +54,10 @@ impl<'q> Marker<'q> {
 
     fn matches(&self, word: &[u8], meter: &Meter<'_>) -> Result<bool, QueryError> {
         meter.spend(64)?;
-        let has_stem = || self.stemmer.indexed_stem(word).is_some_and(|stem| self.terms.contains(&stem[..]));
-        let is_term = self.terms.contains(word) || has_stem();
+        let has = |term: Option<Vec<u8>>| term.is_some_and(|term| self.terms.contains(&term[..]));
+        let is_term = self.terms.contains(word)
+            || has(self.stemmer.indexed_stem(word))
+            || self.has_sounds && has(indexed_sound(word));
         self.patterns.iter().try_fold(is_term, |is_match, pattern| Ok(is_match || pattern.matches(word, meter)?))
     }
 
@@ -63,7 +70,7 @@ impl<'q> Marker<'q> {
         must_stop: &dyn Fn() -> bool,
     ) -> Result<Vec<u8>, QueryError> {
         let (meter, mut tokens, mut outcome) = (Meter::new(must_stop), Vec::new(), Ok(()));
-        for_each_word_at(text, &mut Vec::new(), |word, place| {
+        for_each_word_at(text, self.stemmer.language(), &mut Vec::new(), |word, place| {
             if outcome.is_ok() {
                 outcome = self.matches(word, &meter).map(|is_match| tokens.push(Token { place, is_match }));
             }

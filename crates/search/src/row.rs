@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! values  the language, in one byte; for each field of the definition: 0 if it is missing, or 1, its values, and 0
+//!         With PAYLOAD_FIELD, the payload of a hash follows like another field
 //! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float
 //! ```
 
@@ -9,9 +10,10 @@ use cairn_json::{Limits, Path, Value, View};
 
 use crate::definition::{Definition, FieldKind};
 use crate::error::RowError;
-use crate::geo;
 use crate::number::parse_number;
+use crate::place;
 use crate::segment::{take_varint, write_varint};
+use crate::shape::Shape;
 use crate::text::Language;
 
 /// Limit for the values of one key. Inverting them can need 20 times as much memory for a moment.
@@ -46,6 +48,13 @@ impl Row {
             }
             self.values.push(0);
         }
+        if let Some(name) = definition.hash_payload_field() {
+            if let Some(payload) = get(name) {
+                self.values.push(1);
+                self.push(definition.fields.len() - 1, payload.as_ref())?;
+            }
+            self.values.push(0);
+        }
         self.field_count = definition.fields.len();
         Ok(())
     }
@@ -64,6 +73,10 @@ impl Row {
             self.values.extend((!values.is_empty()).then_some(1));
             let mut push = |value| self.push_json(index, &field.kind, value);
             match values[..] {
+                [_, _, ..] if let FieldKind::Shape(_) = field.kind => {
+                    return Err(RowError::WrongType { field: index, expected: "one string" });
+                }
+                [only] if let FieldKind::Shape(_) = field.kind => push(only)?,
                 [only] if let Some(array) = only.as_array() => array.values().try_for_each(&mut push)?,
                 _ => values.into_iter().try_for_each(&mut push)?,
             }
@@ -99,10 +112,17 @@ impl Row {
     fn push_text(&mut self, field: usize, kind: &FieldKind, text: &[u8]) -> Result<(), RowError> {
         let number = match kind {
             FieldKind::Text(_) | FieldKind::Tag(_) => return self.push(field, text),
+            FieldKind::Shape(coordinates) => {
+                let shape = Shape::parse(text, *coordinates)
+                    .ok_or_else(|| RowError::InvalidShape { field, value: text.into() })?;
+                return self.push(field, &shape.stored_form(text));
+            }
             FieldKind::Numeric => {
                 parse_number(text).ok_or_else(|| RowError::InvalidNumber { field, value: text.into() })
             }
-            FieldKind::Geo => geo::parse_code(text).ok_or_else(|| RowError::InvalidPlace { field, value: text.into() }),
+            FieldKind::Geo => {
+                place::parse_code(text).ok_or_else(|| RowError::InvalidPlace { field, value: text.into() })
+            }
         };
         self.push(field, &number?.to_le_bytes())
     }

@@ -47,11 +47,35 @@ fn words_are_found_where_redis_misses_them() {
 }
 
 #[test]
+fn a_stopped_search_has_the_hits_of_its_first_segments() {
+    let index = new_index("SCHEMA t TAG", 2);
+    (0..20_000_u16).for_each(|key| _ = index.put(key, &key.to_le_bytes(), &row(&index, &[("t", "x")])));
+    let (snapshot, query, calls) = (index.snapshot().0, parse(&index, "*").unwrap(), Cell::new(0));
+    snapshot.search(&query, &BY_SCORE).unwrap();
+    let options = SearchOptions { must_stop: &|| calls.replace(calls.get() + 1) > 0, ..BY_SCORE };
+    let found = snapshot.search_until_stopped(&query, &options).unwrap();
+    assert!(!found.is_complete && found.hits.len() == 10 && (10..20_000).contains(&found.total), "{}", found.total);
+}
+
+#[test]
+fn many_unions_under_a_slop_are_refused() {
+    let query = (0..9).fold("red".to_owned(), |inner, _| format!("((x|{inner}) red)=>{{$slop:1}}"));
+    assert!(find(&index_of("SCHEMA t TEXT", &["red red"]), &query).contains("8 levels of unions"));
+}
+
+#[test]
 fn options_of_the_definition_change_the_matches() {
     for (definition, text, query, is_found) in [
         ("LANGUAGE german SCHEMA t TEXT", "Häuser", "haus", true),
         ("SCHEMA t TEXT", "Häuser", "haus", false),
         ("LANGUAGE_FIELD t SCHEMA t TEXT", "french", "french", true),
+        ("LANGUAGE chinese SCHEMA t TEXT", "Redis支持主从同步。数据可以", "同步数据 redis", true),
+        ("LANGUAGE chinese SCHEMA t TEXT", "数据可以同步", "\"可以同步\" -\"同步数据\"", true),
+        ("SCHEMA t TEXT", "数据可以同步", "数据", false),
+        ("LANGUAGE tagalog SCHEMA t TEXT", "running", "run", false),
+        ("SCHEMA t TEXT PHONETIC dm:en", "Jon Smyth", "john smith", true),
+        ("SCHEMA t TEXT PHONETIC dm:en", "Jon", "(john)=>{$phonetic:false} | \"john\" | *n* -jon | ?JN*", false),
+        ("SCHEMA t TEXT u TEXT PHONETIC dm:en", "Jon", "john", false),
         ("STOPWORDS 0 SCHEMA t TEXT", "the", "the", true),
         ("NOOFFSETS SCHEMA t TEXT", "one two three", "\"one three\"", true),
         ("SCHEMA t TEXT u TEXT INDEXMISSING", "one", "one | two (ismissing(@u)) | three @u:four", true),

@@ -279,3 +279,21 @@ fn merges_limit_the_segments_and_the_memory() {
     while index.work() {}
     assert_eq!(index.statistics(), Default::default());
 }
+
+#[test]
+fn the_best_hits_are_the_first_of_all_scored_matches() {
+    for mut random in Random::all(3) {
+        let index = new_index(DEFINITION, 2);
+        (0..3000).for_each(|key| put(&index, key % 2500, &random_document(&mut random)));
+        let snapshot = index.snapshot().0;
+        for text in ["*", "@g:{g0}", "@g:{g0} @g:{g1} @n:[-3 9]", "@g:{g0|g1}", "w0|w1|w7", "@g:{g1} w0"] {
+            let query = parse(&index, text).unwrap();
+            let id_of = |key: &[u8]| index.id_of(slot_of(str::from_utf8(key).unwrap().parse().unwrap()), key).unwrap();
+            let matches = snapshot.matches(&query, &BY_SCORE).unwrap();
+            let mut all: Vec<_> = matches.iter().map(|found| (found.score, id_of(found.key()))).collect();
+            all.sort_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
+            let hits = snapshot.search(&query, &BY_SCORE).unwrap().hits;
+            assert_eq!(hits.iter().map(|hit| (hit.score, hit.id)).collect::<Vec<_>>(), all[..10], "{text}");
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_search::{Definition, Definitions, Item, ItemName, NamedDefinition};
+use cairn_search::{Definition, Definitions, Dictionary, Item, ItemName, NamedDefinition, Promise, Version};
 use support::{Random, arguments};
 
 #[allow(dead_code)]
@@ -91,6 +91,78 @@ fn simulate(random: &mut Random, has_skew: bool) {
 #[test]
 fn all_nodes_agree_and_a_later_change_wins() {
     Random::all(40).enumerate().for_each(|(number, mut random)| simulate(&mut random, number % 2 == 0));
+}
+
+/// A command that adds its number to a dictionary. It asks its nodes for promises, and then sends them its result.
+#[derive(Default)]
+struct Addition {
+    ballot: Version,
+    nodes: Vec<usize>,
+    step: usize,
+    known: Definitions,
+    stored_count: usize,
+}
+
+/// Returns the numbers of acknowledged words, and of those that are lost.
+fn add_words(random: &mut Random, keeps_promises: bool) -> (usize, usize) {
+    let (mut nodes, mut promises) = (vec![Definitions::default(); NODE_COUNT], <[Promise; NODE_COUNT]>::default());
+    let (mut additions, mut now_ms) = (Vec::<Addition>::new(), 0);
+    let words_of = |all: &Definitions| all.dictionary(b"d").map(|it| it.words.clone()).unwrap_or_default();
+    for _ in 0..2000 {
+        now_ms += random.below(1000) as u64;
+        let (one, other) = (random.below(NODE_COUNT), random.below(NODE_COUNT));
+        let number = match random.below(16) {
+            0 => {
+                let ballot =
+                    nodes[one].highest_version().next(now_ms + random.below(5000) as u64, additions.len() as u64);
+                let nodes = (one..).take(3 + random.below(3)).map(|node| node % NODE_COUNT).collect();
+                additions.push(Addition { ballot, nodes, ..Addition::default() });
+                continue;
+            }
+            1 => {
+                send(&nodes[one].clone(), &mut nodes[other]);
+                continue;
+            }
+            _ => additions.len().wrapping_sub(1 + random.below(4) / 3),
+        };
+        let Some(Addition { ballot, nodes: reached, step, known, stored_count }) = additions.get_mut(number) else {
+            continue;
+        };
+        if let Some(&node) = reached.get(*step) {
+            let is_refused = keeps_promises && promises[node].request(*ballot, now_ms) != *ballot;
+            known.merge(&nodes[node]);
+            if is_refused || known.highest_version() >= *ballot {
+                reached.clear();
+            }
+        } else if *step == reached.len() {
+            let mut words = words_of(known);
+            words.insert(number.to_string().into());
+            let item = Item::Dictionary(Dictionary { name: b"d".to_vec(), words });
+            known.merge(&Definitions::of_changes(vec![(item.name(), Some(item))], *ballot));
+        } else if let Some(&node) = reached.get(*step - reached.len() - 1)
+            && (promises[node].finish(*ballot) || !keeps_promises)
+        {
+            send(known, &mut nodes[node]);
+            *stored_count += 1;
+        }
+        *step += 1;
+    }
+    (1..NODE_COUNT).for_each(|node| send(&nodes[node].clone(), &mut nodes[0]));
+    let acknowledged: Vec<usize> =
+        (0..additions.len()).filter(|at| 2 * additions[*at].stored_count > NODE_COUNT).collect();
+    let words = words_of(&nodes[0]);
+    (acknowledged.len(), acknowledged.iter().filter(|number| !words.contains(number.to_string().as_bytes())).count())
+}
+
+#[test]
+fn promises_keep_each_acknowledged_change() {
+    let mut lost_without_promises = 0;
+    for mut random in Random::all(20) {
+        let (acknowledged_count, lost_count) = add_words(&mut random, true);
+        assert!(acknowledged_count > 5 && lost_count == 0, "{lost_count} of {acknowledged_count} are lost");
+        lost_without_promises += add_words(&mut random, false).1;
+    }
+    assert!(lost_without_promises > 0, "the simulation has no changes that overlap");
 }
 
 #[test]

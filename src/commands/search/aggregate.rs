@@ -53,8 +53,7 @@ impl<'a> AggregateRequest<'a> {
     /// `args` is the whole command.
     pub fn parse(args: &'a [&'a [u8]], settings: Settings, index: &'a NamedDefinition) -> Result<Self, ReplyError> {
         let (mut selection, mut steps) = (Selection::new(args[2], settings, index), Vec::new());
-        let (mut arguments, mut adds_scores, mut cursor) =
-            (Arguments { rest: &args[3..], option: String::new() }, false, None);
+        let (mut arguments, mut adds_scores, mut cursor) = (Arguments::new(&args[3..]), false, None);
         loop {
             if let Some(step) = Step::parse(&mut arguments.rest)? {
                 steps.push(step);
@@ -69,18 +68,17 @@ impl<'a> AggregateRequest<'a> {
             }
         }
         let options = PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays() };
-        Ok(AggregateRequest {
-            selection,
-            pipeline: Pipeline::new(steps, &index.definition, options)?,
-            adds_scores,
-            cursor,
-        })
+        let pipeline = Pipeline::new(steps, &index.definition, options)?;
+        (selection.lists_terms, selection.allows_part) = (pipeline.needs_terms(), settings.allows_part);
+        Ok(AggregateRequest { selection, pipeline, adds_scores, cursor })
     }
 
     /// Runs the first stage on the matches of a scan.
     pub fn collect(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Aggregation<'_>, Stop> {
         let mut aggregation = Aggregation::new(&self.pipeline, random::below(u64::MAX));
-        let matches = scan.matches(self.adds_scores.then(|| self.selection.scorer()))?;
+        let Some(matches) = scan.unless_late(scan.matches(self.adds_scores.then(|| self.selection.scorer())))? else {
+            return Ok(aggregation);
+        };
         // A pipeline can load a large value many times.
         let cells = |document: Document<'_>| {
             let mut bytes = 0;
@@ -100,7 +98,7 @@ impl<'a> AggregateRequest<'a> {
             let found = scan.read_document(hit, access, cells)?;
             found.map(|(cells, new_row)| cells.map(|cells| Loaded { cells, new_row })).transpose()
         };
-        aggregation.add_matches(&matches, &mut load, scan.must_stop)?;
+        scan.unless_late(aggregation.add_matches(&matches, &mut load, scan.must_stop))?;
         Ok(aggregation)
     }
 
@@ -162,7 +160,7 @@ fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWri
             return Err(REPLY_TOO_LARGE);
         }
     }
-    write_tail(reply, table.total);
+    write_tail(reply, table.total, table.is_partial);
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The handlers of queries. A query begins on the worker. If it is not done soon, it begins again in a pool.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use cairn_search::NamedDefinition;
 
@@ -12,7 +13,8 @@ use super::selection::Settings;
 use super::task::{Kind, Task};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
-use crate::base::{clock, glob};
+use crate::base::time_slice::{self, TimeSlice};
+use crate::base::{clock, glob, memory};
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::engine::search::SlotAccess;
@@ -22,7 +24,9 @@ use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 /// Limit for the time of a query on its worker.
-const WORKER_NANOS_MAX: u64 = 500_000;
+pub(super) const WORKER_NANOS_MAX: u64 = 500_000;
+/// After its timeout, a query with partial results has this time to finish them.
+pub(super) const FINISH_MS: u64 = 1000;
 
 /// FT.SEARCH index query [option ...]
 pub fn search(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -67,14 +71,25 @@ pub(super) fn answer(
         let index = catalog.indexes.find(args[1]).ok_or(NO_INDEX)?;
         // The catalog changes before the live index does. So use the definition of the live index.
         let live = runner.engine.indexes.find(&index.name).ok_or(NO_INDEX)?;
-        let index = &NamedDefinition { definition: live.definition().clone(), ..index.clone() };
+        let is_changing = !Arc::ptr_eq(live.definition(), &index.definition);
+        let changing = is_changing.then(|| NamedDefinition { definition: live.definition().clone(), ..index.clone() });
+        let index = changing.as_ref().unwrap_or(index);
         let task = Task::parse(kind, args, call.settings, index)?;
         runner.leave_worker_if(task.reads_dictionaries())?;
         match Scan::run(call, runner, &live, task.selection(), &deadline, None, |scan, access| {
             task.answer(scan, access)
         }) {
             Err(Stop::Outdated) => {}
-            outcome => return Ok(task.write(outcome?.0, call, runner.engine, &catalog.indexes, &live.name, reply)?),
+            outcome => {
+                return Ok(task.write(
+                    outcome?.0.after(&deadline),
+                    call,
+                    runner.engine,
+                    &catalog.indexes,
+                    &live.name,
+                    reply,
+                )?);
+            }
         }
     }
     Err(Stop::Interrupted)
@@ -142,20 +157,37 @@ pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
 
 /// The end of the timeout. The time for which a query waits for a new index does not count.
 #[derive(Default)]
-pub(super) struct Deadline(Cell<Option<u64>>);
+pub(super) struct Deadline {
+    end_ms: Cell<Option<u64>>,
+    is_cut: Cell<bool>,
+}
 
 impl Deadline {
     /// Does nothing if the time already runs.
     pub fn start(&self, timeout_ms: Option<u64>) {
-        self.0.set(self.0.get().or(timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms))));
+        self.end_ms
+            .update(|end_ms| end_ms.or(timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms))));
     }
 
     pub fn reset(&self) {
-        self.0.set(None);
+        self.end_ms.set(None);
     }
 
     pub fn is_over(&self) -> bool {
-        self.0.get().is_some_and(|end_ms| clock::steady_ms() > end_ms)
+        self.end_ms.get().is_some_and(|end_ms| clock::steady_ms() > end_ms)
+    }
+
+    /// Notes that the results are partial, and gives the query time to finish them. Returns false at each later call.
+    pub fn cut(&self) -> bool {
+        let is_first = !self.is_cut.replace(true);
+        if is_first {
+            self.end_ms.update(|end_ms| end_ms.map(|end_ms| end_ms.max(clock::steady_ms() + FINISH_MS)));
+        }
+        is_first
+    }
+
+    pub fn is_cut(&self) -> bool {
+        self.is_cut.get()
     }
 }
 
@@ -168,7 +200,7 @@ pub(super) fn run_on_worker_or_pool(
     let engine = cx.engine();
     run_on_worker_or_in(
         cx,
-        if engine.cluster.is_enabled() { &engine.indexes.shards.coordinators } else { &engine.pool },
+        if engine.cluster.is_enabled() { &engine.indexes.shards.coordinators } else { &engine.indexes.queries },
         args,
         work,
     )
@@ -201,8 +233,14 @@ pub(super) fn run_on_worker_or_in(
     }
     let (engine, client) = (cx.worker.engine.clone(), cx.session.handle.clone());
     cx.reply_from(pool, args, move |reply, args| {
-        let (access, is_cancelled) = (SlotAccess::Waiting(&engine.keyspace), &|| client.is_killed());
-        work(&mut Runner { engine: &engine, access, is_cancelled }, args, reply).map_err(Stop::into_error)
+        // A worker that needs this core gets it soon. Without short slices, the query would then lose most of its share.
+        let (_, time_slice) = (time_slice::use_short_slices(), RefCell::new(TimeSlice::start()));
+        let is_cancelled = &|| {
+            time_slice.borrow_mut().yield_if_due();
+            client.is_killed()
+        };
+        let runner = &mut Runner { engine: &engine, access: SlotAccess::Waiting(&engine.keyspace), is_cancelled };
+        memory::run_job(|| work(runner, args, reply)).map_err(Stop::into_error)
     });
     Ok(())
 }

@@ -6,16 +6,20 @@ use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
 
 /// The name of an option, its directive, and its value.
-type Row = (&'static str, &'static str, fn(Settings) -> u64);
+type Row = (&'static str, &'static str, fn(Settings) -> String);
 
-const OPTIONS: [Row; 3] = [
-    ("DEFAULT_DIALECT", "search-default-dialect", |settings| settings.dialect as u64),
-    ("MAXSEARCHRESULTS", "search-max-search-results", |settings| settings.results_max as u64),
-    ("TIMEOUT", "search-timeout", |settings| settings.timeout_ms),
+const OPTIONS: [Row; 4] = [
+    ("DEFAULT_DIALECT", "search-default-dialect", |settings| settings.dialect.to_string()),
+    ("MAXSEARCHRESULTS", "search-max-search-results", |settings| match settings.results_max as u64 {
+        UNLIMITED => "unlimited".into(),
+        count => count.to_string(),
+    }),
+    ("ON_TIMEOUT", "search-on-timeout", |settings| if settings.allows_part { "return" } else { "fail" }.into()),
+    ("TIMEOUT", "search-timeout", |settings| settings.timeout_ms.to_string()),
 ];
 /// Options of Redis that FT.CONFIG SET accepts and ignores.
 const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FORK_GC_RUN_INTERVAL MAXAGGREGATERESULTS \
-    MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX ON_TIMEOUT WORKERS";
+    MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX WORKERS";
 const UNLIMITED: u64 = i64::MAX as u64;
 
 /// FT.CONFIG GET | HELP option, FT.CONFIG SET option value
@@ -44,9 +48,7 @@ pub fn config(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                     cx.reply.array(2);
                 }
                 cx.reply.simple(name);
-                cx.reply.bulk_text(
-                    &Some(value(settings)).filter(|it| *it < UNLIMITED).map_or("unlimited".into(), |it| it.to_string()),
-                );
+                cx.reply.bulk_text(&value(settings));
             }
         }
         _ => return Err(ReplyError::Syntax),

@@ -40,7 +40,7 @@ enum IfDone {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Keys {
+pub(super) enum Keys {
     Keep,
     Remove,
 }
@@ -70,6 +70,12 @@ impl Plan {
     fn store(indexes: impl IntoIterator<Item = NamedDefinition>, name: &str, arguments: &[&[u8]]) -> Outcome {
         let changes = indexes.into_iter().map(Item::Index).map(|item| (item.name(), Some(item))).collect();
         Ok(Plan::new(changes, name, arguments))
+    }
+
+    pub fn removal(name: Vec<u8>, keys: Keys) -> Plan {
+        let plan =
+            Plan::new(vec![(ItemName::Index(name.clone()), None)], "FT._DROPINDEXIFX", &[&name, b"_FORCEKEEPDOCS"]);
+        Plan { purged: (keys == Keys::Remove).then_some(name), ..plan }
     }
 
     fn write_reply(&self, reply: &mut ReplyWriter<'_>) {
@@ -301,10 +307,7 @@ impl Planner {
             _ => return Err(ReplyError::new("Unknown argument")),
         };
         let Some(index) = indexes.find(args[1]) else { return self.done(NO_INDEX) };
-        let name = self.permitted(index)?.name;
-        let plan =
-            Plan::new(vec![(ItemName::Index(name.clone()), None)], "FT._DROPINDEXIFX", &[&name, b"_FORCEKEEPDOCS"]);
-        Ok(Plan { purged: (keys == Keys::Remove).then_some(name), ..plan })
+        Ok(Plan::removal(self.permitted(index)?.name, keys))
     }
 
     fn add_synonyms(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {

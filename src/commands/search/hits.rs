@@ -1,8 +1,6 @@
 //! Finds and writes the hits of FT.SEARCH.
 
-use cairn_search::{
-    Cell, Decoder, Encoder, Field, FieldKind, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue, Sorting,
-};
+use cairn_search::{Cell, Decoder, Encoder, Field, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue};
 
 use super::content::{Document, Mark, REPLY_BYTES_MAX, write_fields};
 use super::matches::Stop;
@@ -22,6 +20,8 @@ pub(super) struct Page {
     total: u64,
     count: usize,
     bytes: Vec<u8>,
+    /// True if some matches are missing, because the user accepts that after a timeout.
+    pub is_partial: bool,
 }
 
 /// The matches in the order of the reply. The list ends at some point after the requested page.
@@ -114,7 +114,7 @@ fn collect(
     let language = request.selection.query_options.language.unwrap_or(scan.definition().language);
     let marker = (request.highlight.is_some() || request.summary.is_some()).then(|| Marker::new(&scan.query, language));
     // Later matches take the place of the hits that no longer match.
-    let total = loop {
+    let total = 'ranking: loop {
         let ranking = rank(scan, request, access, if count == 0 { 0 } else { offset + count + 2 * dropped_count })?;
         for (hit, sort_key) in ranking.hits.iter().skip(offset + written_count + dropped_count) {
             if written_count == count {
@@ -122,8 +122,20 @@ fn collect(
             }
             let (hit, start) =
                 (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
-            let write = |document: Document<'_>| write_hit(&mut out, scan, request, &hit, document, marker.as_ref());
-            if scan.read_document(&hit, access, write)?.map(|(outcome, _)| outcome).transpose()?.is_some() {
+            let explain =
+                || scan.snapshot.explain_score(&scan.query, request.selection.scorer(), hit.id, scan.must_stop);
+            let lines = request.explains_scores.then(explain).transpose()?;
+            let write = |document: Document<'_>| {
+                write_hit(&mut out, scan, request, (&hit, lines.as_deref()), document, marker.as_ref())
+            };
+            let written = scan
+                .read_document(&hit, access, write)
+                .and_then(|it| Ok(it.map(|(outcome, _)| outcome).transpose()?));
+            let Some(written) = scan.unless_late(written)? else {
+                out.truncate(start);
+                break 'ranking ranking.total - dropped_count;
+            };
+            if written.is_some() {
                 written_count += 1;
                 on_hit(&hit, out.bytes_after(start));
             } else {
@@ -135,10 +147,10 @@ fn collect(
             }
         }
         if written_count == count || ranking.hits.len() == ranking.total {
-            break ranking.total - dropped_count;
+            break ranking.total.saturating_sub(dropped_count);
         }
     };
-    Ok(Page { total: total as u64, count: written_count, bytes })
+    Ok(Page { total: total as u64, count: written_count, bytes, is_partial: false })
 }
 
 /// Returns at least the first `count` matches, if there are so many.
@@ -154,7 +166,7 @@ fn rank<'s>(
         let unknown = || ReplyError::with_quoted_bytes("Property `", sort.field, "` not loaded nor in schema");
         let at = definition.find_field(sort.field).ok_or_else(unknown)?;
         let field = &definition.fields[at];
-        if field.kind == FieldKind::Numeric || field.sorting != Sorting::None && field.kind != FieldKind::Geo {
+        if field.has_order() {
             order = Order::Field { field: at, is_descending: sort.is_descending };
         } else if count > 0 {
             (order, count) = (Order::Age, snapshot.document_count());
@@ -162,8 +174,15 @@ fn rank<'s>(
         }
     }
     let scorer = Some(request.selection.scorer()).filter(|_| request.with_scores || request.sort.is_none());
-    let found =
-        scan.with_options(|options| snapshot.search(&scan.query, &SearchOptions { order, count, scorer, ..options }))?;
+    let search = |options: SearchOptions<'_>| {
+        snapshot.search_until_stopped(&scan.query, &SearchOptions { order, count, scorer, ..options })
+    };
+    let Some(found) = scan.unless_late(scan.with_options(search).map_err(Stop::from))? else {
+        return Ok(Ranking { total: 0, hits: Vec::new() });
+    };
+    if !found.is_complete {
+        scan.accept_timeout()?;
+    }
     let mut ranking = Ranking { total: found.total, hits: found.hits.into_iter().map(|hit| (hit, None)).collect() };
     if let Some((identifier, is_descending)) = sort_by_key {
         sort_by_values_of_keys(scan, &mut ranking, identifier, is_descending, access)?;
@@ -198,11 +217,12 @@ fn sort_by_values_of_keys(
     Ok(())
 }
 
+/// The lines explain the score of the hit.
 fn write_hit(
     reply: &mut ReplyWriter<'_>,
     scan: &Scan<'_>,
     request: &Request<'_>,
-    hit: &Hit<'_>,
+    (hit, lines): (&Hit<'_>, Option<&[String]>),
     document: Document<'_>,
     marker: Option<&Marker<'_>>,
 ) -> Result<(), QueryError> {
@@ -219,7 +239,17 @@ fn write_hit(
     reply.bulk(hit.key);
     if request.with_scores {
         name(reply, "score");
-        reply.double(hit.score);
+        match lines.and_then(<[String]>::split_first) {
+            None => reply.double(hit.score),
+            Some((first, rest)) => {
+                reply.array(2);
+                reply.double(hit.score);
+                reply.array(2);
+                reply.simple(first);
+                reply.array(rest.len());
+                rest.iter().for_each(|line| reply.simple(line));
+            }
+        }
     }
     if request.with_payloads {
         name(reply, "payload");
@@ -259,7 +289,7 @@ impl Page {
     pub fn write(&self, request: &Request<'_>, reply: &mut ReplyWriter<'_>) {
         write_head(reply, self.total, self.count, 1 + request.part_count());
         reply.raw(&self.bytes);
-        write_tail(reply, self.total);
+        write_tail(reply, self.total, self.is_partial);
     }
 }
 
@@ -276,11 +306,14 @@ pub(super) fn write_head(reply: &mut ReplyWriter<'_>, total: u64, count: usize, 
     reply.array(count);
 }
 
-pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64) {
+pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64, is_partial: bool) {
     if reply.protocol == Protocol::Resp3 {
         reply.simple("total_results");
         reply.unsigned(total);
         reply.simple("warning");
-        reply.array(0);
+        reply.array(is_partial.into());
+        if is_partial {
+            reply.simple(&QueryError::Stopped.to_string());
+        }
     }
 }

@@ -66,6 +66,8 @@ pub(super) struct State {
     failure_count: u64,
     /// From 0 to 1. For several shards, the lowest.
     progress: f64,
+    /// The time since the last use of a temporary index. For several shards, the lowest.
+    pub idle_ms: u64,
     /// A key, and the reason.
     last_failure: Option<[Vec<u8>; 2]>,
 }
@@ -81,16 +83,26 @@ impl State {
             [key, format!("{error} in the field {field}").into_bytes()]
         });
         let (documents, memory_bytes) = (statistics.documents as u64, statistics.memory_bytes as u64);
-        State { documents, memory_bytes, failure_count: failures.count, progress, last_failure }
+        State {
+            documents,
+            memory_bytes,
+            failure_count: failures.count,
+            progress,
+            idle_ms: live.idle_ms(),
+            last_failure,
+        }
     }
 
     /// In a transaction or a script, fails if the cluster has other shards.
-    fn of_all_shards(runner: &Runner<'_, '_>, name: &[u8]) -> Result<State, Stop> {
+    pub fn of_all_shards(runner: &Runner<'_, '_>, name: &[u8]) -> Result<State, Stop> {
         let (engine, own) = (runner.engine, State::of(runner.engine, name));
         let Some(layout) = engine.layout().filter(|layout| !layout.is_alone()) else { return Ok(own) };
         runner.require_pool()?;
-        let mut sum =
-            if layout.shards.contains_key(&layout.myself) { own } else { State { progress: 1.0, ..State::default() } };
+        let mut sum = if layout.shards.contains_key(&layout.myself) {
+            own
+        } else {
+            State { progress: 1.0, idle_ms: u64::MAX, ..State::default() }
+        };
         let others = layout.shards.keys().filter(|node| **node != layout.myself);
         for reply in exchange::ask_all(engine, others.map(|node| (*node, vec![b"INFO", name]))).into_values() {
             let state = State::decode(&reply.map_err(ReplyError::from)?).ok_or(DAMAGED_MESSAGE)?;
@@ -98,6 +110,7 @@ impl State {
             sum.memory_bytes += state.memory_bytes;
             sum.failure_count += state.failure_count;
             sum.progress = sum.progress.min(state.progress);
+            sum.idle_ms = sum.idle_ms.min(state.idle_ms);
             sum.last_failure = sum.last_failure.or(state.last_failure);
         }
         Ok(sum)
@@ -105,18 +118,21 @@ impl State {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        [self.documents, self.memory_bytes, self.failure_count].into_iter().for_each(|number| encoder.number(number));
+        [self.documents, self.memory_bytes, self.failure_count, self.idle_ms]
+            .into_iter()
+            .for_each(|number| encoder.number(number));
         encoder.float(self.progress);
         encoder.list(self.last_failure.iter().flatten(), |encoder, text| encoder.bytes(text));
         encoder.finish()
     }
 
-    fn decode(message: &[u8]) -> Option<State> {
+    pub fn decode(message: &[u8]) -> Option<State> {
         Decoder::read_all(message, |decoder| {
             Some(State {
                 documents: decoder.number()?,
                 memory_bytes: decoder.number()?,
                 failure_count: decoder.number()?,
+                idle_ms: decoder.number()?,
                 progress: decoder.float()?,
                 last_failure: decoder.list::<_, Vec<_>>(|it| it.bytes().map(<[u8]>::to_vec))?.try_into().ok(),
             })
@@ -167,6 +183,7 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let catalog = runner.engine.catalog.current();
         let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
         let index = known.find(args[1]).ok_or(NO_INDEX)?;
+        runner.engine.indexes.find(&index.name).inspect(|live| live.note_use());
         let mut state = State::of_all_shards(runner, &index.name)?;
         // The error quotes a part of the value, so only users who may read the key get it.
         state.last_failure.take_if(|[key, _]| !call.may_read(key));
@@ -230,6 +247,7 @@ fn write_field(reply: &mut ReplyWriter<'_>, field: &Field) {
     match &field.kind {
         FieldKind::Text(options) => map.entry("WEIGHT").double(options.weight),
         FieldKind::Tag(options) => map.text("SEPARATOR", options.separator.as_slice()),
+        FieldKind::Shape(coordinates) => map.text("coord_system", coordinates.name()),
         FieldKind::Numeric | FieldKind::Geo => {}
     }
     let flags = given([

@@ -20,14 +20,18 @@ mod request;
 mod scan;
 mod selection;
 mod spelling;
+mod suggestions;
 mod task;
+mod temporary;
 #[cfg(test)]
 mod tests;
 
 pub use aggregate::{cursor_del, cursor_gc, cursor_read};
 use cairn_search::{DefinitionError, QueryError};
 pub use call::{aggregate, search, spell_check, tag_values};
-pub use cluster::{shard_definitions, shard_info, shard_merge, shard_purge, shard_query};
+#[cfg(any(test, feature = "fuzzing"))]
+pub use cluster::testing::read_as_each_message;
+pub use cluster::{shard_commit, shard_definitions, shard_info, shard_merge, shard_prepare, shard_purge, shard_query};
 pub use config::config;
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,
@@ -35,6 +39,8 @@ pub use define::{
 };
 pub use explain::{explain, explain_cli, profile};
 pub use info::{dictionary_dump, info, list, synonyms_dump};
+pub use suggestions::{suggestion_add, suggestion_del, suggestion_get, suggestion_len};
+pub use temporary::{expire, remove_idle_indexes};
 
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;

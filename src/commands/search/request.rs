@@ -17,6 +17,7 @@ pub(super) struct Request<'a> {
     pub highlight: Option<ForFields<'a, [&'a [u8]; 2]>>,
     pub summary: Option<ForFields<'a, Summary<'a>>>,
     pub with_scores: bool,
+    pub explains_scores: bool,
     pub with_payloads: bool,
     pub with_sort_keys: bool,
 }
@@ -66,14 +67,16 @@ impl<'a> Request<'a> {
             highlight: None,
             summary: None,
             with_scores: false,
+            explains_scores: false,
             with_payloads: false,
             with_sort_keys: false,
         };
-        let (mut arguments, mut has_content) = (Arguments { rest: &args[3..], option: String::new() }, true);
+        let (mut arguments, mut has_content) = (Arguments::new(&args[3..]), true);
         while arguments.next_option() {
             match arguments.option.as_str() {
                 "NOCONTENT" => has_content = false,
                 "WITHSCORES" => request.with_scores = true,
+                "EXPLAINSCORE" => request.explains_scores = true,
                 "WITHPAYLOADS" => request.with_payloads = true,
                 "WITHSORTKEYS" => request.with_sort_keys = true,
                 "FILTER" => request.selection.filters.push(parse_filter(&mut arguments, 2)?),
@@ -96,6 +99,10 @@ impl<'a> Request<'a> {
         if request.offset.saturating_add(request.count) > settings.results_max {
             return Err(error(format!("LIMIT exceeds maximum of {}", settings.results_max)));
         }
+        if request.explains_scores && !request.with_scores {
+            return Err(ReplyError::new("EXPLAINSCORE must be accompanied with WITHSCORES"));
+        }
+        request.selection.allows_part = settings.allows_part;
         if !has_content {
             request.content = Content::Nothing;
         }

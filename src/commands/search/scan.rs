@@ -38,6 +38,7 @@ pub(super) struct Scan<'a> {
     pub snapshot: &'a Snapshot,
     pub query: Query,
     pub must_stop: &'a dyn Fn() -> bool,
+    deadline: &'a Deadline,
     engine: &'a Engine,
     live: &'a LiveIndex,
     selection: &'a Selection<'a>,
@@ -59,6 +60,7 @@ impl Scan<'_> {
     ) -> Result<(R, Option<Box<Remainder>>), Stop> {
         let (query, stale_mark_count) = (selection.query(live.definition())?, live.stale_mark_count());
         matches::wait_until_complete(engine, live, access, is_cancelled)?;
+        live.note_use();
         deadline.start(selection.timeout_ms);
         let started = clock::raw_ticks();
         let must_stop = &|| is_cancelled() || deadline.is_over();
@@ -72,7 +74,7 @@ impl Scan<'_> {
         }
         let scope = scope.map(|(asked, layout)| Box::new(Scope { asked, slots: layout.answerable(asked), layout }));
         let missing_keys = RefCell::default();
-        let scan = Scan { call, snapshot, query, must_stop, engine, live, selection, scope, missing_keys };
+        let scan = Scan { call, snapshot, query, must_stop, deadline, engine, live, selection, scope, missing_keys };
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
             return Err(Stop::Outdated);
@@ -99,6 +101,23 @@ impl Scan<'_> {
 
     pub fn definition(&self) -> &Arc<Definition> {
         self.live.definition()
+    }
+
+    /// Fails unless the time is over, and the user accepts a part of the results.
+    pub fn accept_timeout(&self) -> Result<(), Stop> {
+        if self.selection.allows_part && self.deadline.is_over() && self.deadline.cut() {
+            Ok(())
+        } else {
+            Err(Stop::Interrupted)
+        }
+    }
+
+    /// Returns `None` after a timeout that the user accepts.
+    pub fn unless_late<T>(&self, outcome: Result<T, Stop>) -> Result<Option<T>, Stop> {
+        match outcome {
+            Err(Stop::Interrupted) => self.accept_timeout().map(|()| None),
+            outcome => outcome.map(Some),
+        }
     }
 
     /// Returns true if a missing key of this hit may have moved to another shard.

@@ -1,9 +1,10 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share. They select the documents, and give them scores.
 
-use cairn_search::{Definition, Dialect, Language, NamedDefinition, Query, QueryOptions, Scorer};
+use cairn_search::{Definition, Dialect, Expander, Language, NamedDefinition, Query, QueryOptions, Scorer};
 
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
+use crate::config::choices::OnTimeout;
 use crate::resp::ReplyError;
 
 /// From this dialect on, a JSON path returns all its values, as an array.
@@ -17,12 +18,15 @@ pub(super) struct Settings {
     /// 0 means no limit.
     pub timeout_ms: u64,
     pub results_max: usize,
+    /// True if a timeout or a missing shard gives a part of the results, and no error.
+    pub allows_part: bool,
 }
 
 impl Settings {
     pub fn of(config: &Config) -> Settings {
         let (dialect, timeout_ms) = (config.search_default_dialect, config.search_timeout);
-        Settings { dialect, timeout_ms, results_max: config.search_max_search_results }
+        let allows_part = config.search_on_timeout == OnTimeout::Return;
+        Settings { dialect, timeout_ms, results_max: config.search_max_search_results, allows_part }
     }
 }
 
@@ -36,6 +40,11 @@ pub(super) struct Selection<'a> {
     pub keys: Option<Vec<&'a [u8]>>,
     scorer: Scorer,
     tanh_factor: f64,
+    payload: &'a [u8],
+    /// True if the matches need the terms that they have.
+    pub lists_terms: bool,
+    /// See [`Settings::allows_part`]. Only a reply with a place for a warning sets it.
+    pub allows_part: bool,
     /// `None` means no limit.
     pub timeout_ms: Option<u64>,
 }
@@ -51,6 +60,15 @@ pub(super) struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
+    pub fn new(rest: &'a [&'a [u8]]) -> Arguments<'a> {
+        Arguments { rest, option: String::new() }
+    }
+
+    /// Returns the error for the present option.
+    pub fn unknown(&self) -> ReplyError {
+        error(format!("Unknown argument `{}`", self.option))
+    }
+
     pub fn take(&mut self, count: usize) -> Result<&'a [&'a [u8]], ReplyError> {
         self.rest.split_off(..count).ok_or_else(|| error(format!("Bad arguments for {}: too few", self.option)))
     }
@@ -89,6 +107,9 @@ impl<'a> Selection<'a> {
             keys: None,
             scorer: Scorer::Bm25,
             tanh_factor: DEFAULT_TANH_FACTOR,
+            payload: b"",
+            lists_terms: false,
+            allows_part: false,
             timeout_ms: Some(settings.timeout_ms).filter(|timeout_ms| *timeout_ms > 0),
         }
     }
@@ -131,16 +152,25 @@ impl<'a> Selection<'a> {
                     b"TFIDF" => Some(Scorer::TfIdf),
                     b"TFIDF.DOCNORM" => Some(Scorer::TfIdfByLength),
                     b"BM25" => Some(Scorer::OldBm25),
+                    b"HAMMING" => Some(Scorer::Hamming),
                     b"DISMAX" => Some(Scorer::DisMax),
                     _ => None,
                 };
                 self.scorer = arguments.parse("a scorer such as BM25STD, TFIDF, DISMAX or DOCSCORE", scorer)?;
             }
             "FORMAT" => arguments.parse("STRING", |name| name.eq_ignore_ascii_case(b"STRING").then_some(()))?,
-            option @ ("EXPLAINSCORE" | "EXPANDER" | "PAYLOAD") => {
-                return Err(error(format!("{option} is not supported")));
+            "PAYLOAD" => self.payload = arguments.take(1)?[0],
+            "EXPANDER" => {
+                let expander = |name: &[u8]| match &name.to_ascii_uppercase()[..] {
+                    b"DEFAULT" => Some(Expander::All),
+                    b"SBSTEM" => Some(Expander::Stems),
+                    b"SYNONYM" => Some(Expander::Synonyms),
+                    b"PHONETIC" => Some(Expander::Sounds),
+                    _ => None,
+                };
+                query.expander = arguments.parse("DEFAULT, SBSTEM, SYNONYM or PHONETIC", expander)?;
             }
-            option => return Err(error(format!("Unknown argument `{option}`"))),
+            _ => return Err(arguments.unknown()),
         }
         Ok(())
     }
@@ -157,6 +187,9 @@ impl<'a> Selection<'a> {
         let dialect = if self.dialect == 1 { Dialect::First } else { Dialect::Second };
         let options = QueryOptions { dialect, ..self.query_options };
         let texts = [self.text].into_iter().chain(self.filters.iter().map(Vec::as_slice));
-        Ok(Query::all_of(texts.map(|text| Query::parse(text, definition, &options)).collect::<Result<_, _>>()?))
+        let mut query =
+            Query::all_of(texts.map(|text| Query::parse(text, definition, &options)).collect::<Result<_, _>>()?);
+        (query.payload, query.lists_terms) = (self.payload.to_vec(), self.lists_terms);
+        Ok(query)
     }
 }

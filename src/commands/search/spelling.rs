@@ -35,7 +35,7 @@ impl<'a> SpellCheck<'a> {
     pub fn parse(args: &'a [&'a [u8]], settings: Settings, index: &'a NamedDefinition) -> Result<Self, ReplyError> {
         let (mut of_words, mut distance) = (Selection::new(args[2], settings, index), 1);
         let (mut included, mut excluded) = (Vec::new(), Vec::new());
-        let mut arguments = Arguments { rest: &args[3..], option: String::new() };
+        let mut arguments = Arguments::new(&args[3..]);
         while arguments.next_option() {
             match &arguments.option.clone()[..] {
                 "DISTANCE" => {

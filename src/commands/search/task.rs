@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cairn_search::{Decoder, Definitions, Encoder, FieldKind, NamedDefinition, Table};
 
 use super::aggregate::AggregateRequest;
-use super::call::Call;
+use super::call::{Call, Deadline};
 use super::hits::{self, Page};
 use super::matches::Stop;
 use super::request::Request;
@@ -44,6 +44,16 @@ pub(super) enum Answer {
     Table(Table),
     Tags(BTreeSet<Vec<u8>>),
     Spellings(Spellings),
+}
+
+impl Answer {
+    /// Adds a warning to the reply, if the deadline has cut the query.
+    pub fn after(mut self, deadline: &Deadline) -> Answer {
+        if let Answer::Page(Page { is_partial, .. }) | Answer::Table(Table { is_partial, .. }) = &mut self {
+            *is_partial = deadline.is_cut();
+        }
+        self
+    }
 }
 
 impl<'a> Task<'a> {

@@ -109,7 +109,7 @@ fn bad_calls_change_nothing() {
         ("FT.SEARCH i * SORTBY g", "-Property `g` not loaded nor in schema"),
         ("FT.SEARCH i * LIMIT 1 1000000", "-LIMIT exceeds maximum of 1000000"),
         ("FT.SEARCH i * RETURN 2 t", "-Bad arguments for RETURN: too few"),
-        ("FT.SEARCH i * EXPLAINSCORE", "-EXPLAINSCORE is not supported"),
+        ("FT.SEARCH i * EXPLAINSCORE", "-EXPLAINSCORE must be accompanied with WITHSCORES"),
     ] {
         assert_eq!(run(&mut server, line), error);
     }
@@ -233,4 +233,51 @@ fn plans_figures_and_directives_can_be_read() {
     assert_eq!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 2"), "+OK");
     assert_eq!(words(&mut server, "FT.CONFIG GET default_dialect"), "+DEFAULT_DIALECT 2");
     assert!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 9").starts_with("-ERR CONFIG SET failed"));
+}
+
+#[test]
+fn payloads_terms_and_sounds_count() {
+    let mut server = TestServer::new();
+    let explained = ":1 a 0.28768207245178085 +The document has the score 1.00 and the length 2. The average length is 2.00 \
+        +running: frequency 1, in 1 documents, IDF 0.29";
+    for (line, expected) in [
+        ("FT.CREATE i PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en", "+OK"),
+        ("HSET a t \"Jon running\" p abcd", ":2"),
+        ("FT.SEARCH i running VERBATIM WITHSCORES EXPLAINSCORE NOCONTENT", explained),
+        ("FT.SEARCH i * SCORER HAMMING PAYLOAD abce WITHSCORES NOCONTENT", ":1 a 0.5"),
+        ("FT.SEARCH i * SCORER HAMMING PAYLOAD abc WITHSCORES NOCONTENT", ":1 a 0"),
+        ("FT.SEARCH i john HIGHLIGHT", ":1 a t <b>Jon</b> running"),
+        ("FT.SEARCH i john EXPANDER SBSTEM", ":0"),
+        ("FT.AGGREGATE i john|runs|cat APPLY matched_terms() AS m", ":1 m +run <JN"),
+        ("FT.AGGREGATE i john|runs APPLY matched_terms(1) AS m", ":1 m +run"),
+    ] {
+        assert_eq!(words(&mut server, line), expected, "{line}");
+    }
+}
+
+#[test]
+fn suggestions_have_the_replies_of_redis() {
+    let mut server = TestServer::new();
+    for (line, expected) in [
+        ("FT.SUGADD s none 0", ":0"),
+        ("EXISTS s", ":0"),
+        ("FT.SUGADD s Hello 1 PAYLOAD p", ":1"),
+        ("FT.SUGADD s Hello 2 INCR", ":1"),
+        ("FT.SUGADD s help 0.1", ":2"),
+        ("FT.SUGGET s HEL MAX 1 WITHSCORES WITHPAYLOADS", "Hello 1.7320507764816284 p"),
+        ("FT.SUGGET s hal", ""),
+        ("FT.SUGGET s hal FUZZY", "Hello help"),
+        ("FT.SUGGET s hel TRIM", "Hello"),
+        ("FT.SUGADD s help inf", ":2"),
+        ("FT.SUGADD s help -inf INCR", "-ERR invalid score"),
+        (&format!("FT.SUGADD s {} 1", "x".repeat(256)), "-ERR a suggestion can have at most 255 characters"),
+        ("FT.SUGDEL s hello", ":0"),
+        ("FT.SUGDEL s Hello", ":1"),
+        ("FT.SUGLEN s", ":1"),
+        ("TYPE s", "+trietype0"),
+        ("FT.SUGDEL s help", ":1"),
+        ("EXISTS s", ":0"),
+    ] {
+        assert_eq!(words(&mut server, line), expected, "{line}");
+    }
 }

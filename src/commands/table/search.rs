@@ -2,6 +2,7 @@
 
 use crate::commands::search;
 use crate::execution::Handler;
+use crate::execution::keys::{ACCESS, DELETE, RO, RW, UPDATE, key_at};
 use crate::execution::spec::*;
 
 const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
@@ -31,13 +32,23 @@ const CHANGES: Flags = WRITE | ALL_SLOTS;
 const ADDS: Flags = CHANGES | DENYOOM;
 
 const INDEX: ArgSpec = string("index");
+const KEY: ArgSpec = key("key", 0);
 const ALIAS: ArgSpec = string("alias");
 const FIELD: ArgSpec = block(
     "field",
     &[
         string("identifier"),
         string("name").token("AS").optional(),
-        one_of("type", &[word("text", "TEXT"), word("tag", "TAG"), word("numeric", "NUMERIC"), word("geo", "GEO")]),
+        one_of(
+            "type",
+            &[
+                word("text", "TEXT"),
+                word("tag", "TAG"),
+                word("numeric", "NUMERIC"),
+                word("geo", "GEO"),
+                word("geoshape", "GEOSHAPE"),
+            ],
+        ),
         string("option").optional().multiple(),
     ],
 );
@@ -65,11 +76,19 @@ pub static ROWS: &[CommandSpec] = &[
     of_stream(row("ft._alterifnx", -6, ADDS, search::alter_if_missing)),
     of_stream(row("ft._createifnx", -4, ADDS, search::create_if_missing)),
     of_stream(dropping("ft._dropindexifx", search::drop_index_if_present)),
+    row("ft._expire", 2, CHANGES | NOSCRIPT | NO_MULTI, search::expire)
+        .doc("2.0.0", "Removes a temporary index with its keys, if it is idle.", "O(N), N: removed keys")
+        .system(),
     row("ft._list", 1, READONLY, search::list).doc("2.0.0", "Returns the names of all indexes.", "O(N), N: indexes"),
     container("ft._shard", 0, 0)
         .doc("2.0.0", "Questions between the nodes of a cluster.", "O(1)")
         .system()
         .subcommands(&[
+            of_shard("commit", 4, CHANGES, search::shard_commit).doc(
+                "2.0.0",
+                "Takes the result of a change, if this change has the promise.",
+                "O(N), N: indexes",
+            ),
             of_shard("definitions", 3, 0, search::shard_definitions).doc(
                 "2.0.0",
                 "Returns the definitions with their versions.",
@@ -79,6 +98,11 @@ pub static ROWS: &[CommandSpec] = &[
             of_shard("merge", 3, CHANGES, search::shard_merge).doc(
                 "2.0.0",
                 "Takes newer definitions.",
+                "O(N), N: indexes",
+            ),
+            of_shard("prepare", 4, 0, search::shard_prepare).doc(
+                "2.0.0",
+                "Gives a change a promise, and returns the definitions.",
                 "O(N), N: indexes",
             ),
             of_shard("purge", 3, CHANGES, search::shard_purge).doc(
@@ -203,6 +227,35 @@ pub static ROWS: &[CommandSpec] = &[
     row("ft.spellcheck", -3, READONLY | SCANS_SLOTS, search::spell_check)
         .doc("1.4.0", "Suggests words for those of a query that no document has.", "O(N), N: words of the index")
         .args(QUERY),
+    row("ft.sugadd", -4, WRITE | DENYOOM, search::suggestion_add)
+        .keys(&[key_at(1, RW | UPDATE)])
+        .doc("1.0.0", "Adds a suggestion, or changes its score.", "O(log N), N: suggestions")
+        .args(&[
+            KEY,
+            string("text"),
+            double("score"),
+            word("incr", "INCR").optional(),
+            string("payload").token("PAYLOAD").optional(),
+        ]),
+    row("ft.sugdel", 3, WRITE, search::suggestion_del)
+        .keys(&[key_at(1, RW | DELETE)])
+        .doc("1.0.0", "Removes a suggestion.", "O(log N), N: suggestions")
+        .args(&[KEY, string("text")]),
+    row("ft.sugget", -3, READONLY, search::suggestion_get)
+        .keys(&[key_at(1, RO | ACCESS)])
+        .doc("1.0.0", "Returns the best suggestions that begin with a prefix.", "O(N), N: suggestions with the prefix")
+        .args(&[
+            KEY,
+            string("prefix"),
+            word("fuzzy", "FUZZY").optional(),
+            integer("count").token("MAX").optional(),
+            word("withscores", "WITHSCORES").optional(),
+            word("withpayloads", "WITHPAYLOADS").optional(),
+        ]),
+    row("ft.suglen", 2, READONLY, search::suggestion_len)
+        .keys(&[key_at(1, RO)])
+        .doc("1.0.0", "Returns the number of suggestions.", "O(1)")
+        .args(&[KEY]),
     row("ft.syndump", 2, READONLY, search::synonyms_dump)
         .doc("1.2.0", "Returns each synonym with its groups.", "O(N), N: words")
         .args(&[INDEX]),

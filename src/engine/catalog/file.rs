@@ -26,7 +26,6 @@ use crate::log::storage::{Storage, StorageFile};
 use crate::rdb::libraries;
 
 pub const FILE_NAME: &str = "functions";
-const NEW_NAME: &str = "functions.new";
 /// First byte of a payload that is not finished.
 const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
@@ -34,7 +33,7 @@ const SMALL_FILE_BYTES: u64 = 64 << 10;
 
 /// The catalog file of a running server.
 pub struct CatalogFile {
-    storage: Arc<dyn Storage>,
+    pub(super) storage: Arc<dyn Storage>,
     file: Arc<dyn StorageFile>,
     end: u64,
     /// If the file has at least this size, the next change writes a new file.
@@ -45,7 +44,7 @@ impl CatalogFile {
     /// Stores the catalog in the directory of a log. Writes nothing if the file already has this catalog.
     pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> Result<CatalogFile, String> {
         // On a full disk the server must still start. So the file is only written if its content changes.
-        if let Ok(bytes) = read_file(&**storage)
+        if let Ok(bytes) = read_file(&**storage, FILE_NAME)
             && let Ok((codes, end)) = decode(&bytes)
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
@@ -108,17 +107,20 @@ fn failed(error: io::Error) -> String {
 pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> Result<u64, String> {
     // The payload is not compressed, because compression takes much longer than writing.
     let payload = libraries::encode(codes, false);
-    let written = storage.create(NEW_NAME).and_then(|file| {
-        file.write_at(&payload, 0)?;
-        file.sync()?;
-        storage.rename(NEW_NAME, FILE_NAME)?;
-        storage.sync_directory()
-    });
-    written.map(|()| payload.len() as u64).map_err(failed)
+    replace_file(storage, FILE_NAME, &payload).map(|()| payload.len() as u64).map_err(failed)
 }
 
-fn read_file(storage: &dyn Storage) -> io::Result<Vec<u8>> {
-    let file = storage.open(FILE_NAME)?;
+pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new_name = format!("{name}.new");
+    let file = storage.create(&new_name)?;
+    file.write_at(bytes, 0)?;
+    file.sync()?;
+    storage.rename(&new_name, name)?;
+    storage.sync_directory()
+}
+
+pub(super) fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>> {
+    let file = storage.open(name)?;
     let mut bytes = vec![0; file.len()? as usize];
     file.read_at(&mut bytes, 0)?;
     Ok(bytes)
@@ -161,7 +163,7 @@ pub fn read(storage: &dyn Storage) -> Result<Vec<Vec<u8>>, String> {
             false => Ok(Vec::new()),
         };
     }
-    let bytes = read_file(storage).map_err(failed)?;
+    let bytes = read_file(storage, FILE_NAME).map_err(failed)?;
     match decode(&bytes) {
         Ok((codes, _)) => Ok(codes),
         Err(_) => Err(format!("{FILE_NAME}: the file of functions is damaged")),

@@ -6,6 +6,7 @@
 //! there is a log, a file next to the log stores the catalog, see [`CatalogFile`].
 
 pub mod file;
+pub mod removed;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,6 +102,14 @@ impl CatalogStore {
         self.current.read().clone()
     }
 
+    /// Returns the catalog for a restore to the Unix time `moment_ms`.
+    pub fn for_moment(&self, moment_ms: u64) -> Catalog {
+        let file = self.file.lock();
+        let mut catalog = (*self.current()).clone();
+        file.iter().for_each(|file| removed::bring_back(&*file.storage, moment_ms, &mut catalog.indexes));
+        catalog
+    }
+
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
         let name = std::str::from_utf8(name).ok()?;
         let set = self.current.read();
@@ -136,6 +145,9 @@ impl CatalogStore {
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set)?;
+        if let Err(error) = removed::note(&file.storage, &self.current().indexes, &set.indexes) {
+            tracing::warn!("A restore to an earlier time will lack the removed indexes: {error}");
+        }
         file.replace(&set)?;
         *self.current.write() = Arc::new(set);
         Ok(result)

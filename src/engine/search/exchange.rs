@@ -1,6 +1,6 @@
 //! Spreads the definitions of indexes among the primaries of a cluster. [`Definitions`] has the rules of their versions.
 //!
-//! A command reads the definitions of a majority of the primaries, and sends its change to all that it can reach. A
+//! A command gets promises from a majority of the primaries (see [`cairn_search::Promise`]), and sends them its change. A
 //! background thread brings the others up to date: nodes that were away, new shards, and replicas that have taken over.
 //! It exists only on nodes that have had an index. Replicas learn only from their stream.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_search::{Decoder, Definitions, Encoder};
+use cairn_search::{Decoder, Definitions, Encoder, Version};
 
 use super::shards::{DAMAGED_MESSAGE, ShardError};
 use crate::base::{clock, random};
@@ -22,25 +22,35 @@ const STEP: Duration = Duration::from_secs(1);
 /// Without a known change, one random primary is checked after this many steps.
 const STEPS_PER_CHECK: u64 = 5;
 
-/// The reply to FT._SHARD DEFINITIONS.
+/// The reply to FT._SHARD DEFINITIONS and PREPARE.
 pub struct Report {
     pub definitions: Definitions,
     /// The reason why the node cannot take a new index.
     pub refusal: Option<ReplyError>,
+    /// After PREPARE, the ballot that has the promise of the node.
+    pub promised: Version,
 }
 
 impl Report {
     /// Leaves out the definitions if they have the digest of the node that asks.
-    pub fn encode(definitions: &Definitions, their_digest: u64, refusal: Option<ReplyError>) -> Vec<u8> {
+    pub fn encode(
+        definitions: &Definitions,
+        their_digest: u64,
+        refusal: Option<ReplyError>,
+        promised: Version,
+    ) -> Vec<u8> {
         let mut encoder = Encoder::default();
+        promised.encode(&mut encoder);
         encoder.bytes(&if definitions.digest() == their_digest { Vec::new() } else { definitions.encode() });
         encoder.bytes(refusal.as_ref().map_or(&[][..], |error| error.bytes()));
         encoder.finish()
     }
 
-    fn decode(message: &[u8], own: &Definitions) -> Option<Report> {
-        let (definitions, refusal) = Decoder::read_all(message, |decoder| Some((decoder.bytes()?, decoder.bytes()?)))?;
+    pub fn decode(message: &[u8], own: &Definitions) -> Option<Report> {
+        let (promised, definitions, refusal) =
+            Decoder::read_all(message, |it| Some((Version::decode(it)?, it.bytes()?, it.bytes()?)))?;
         Some(Report {
+            promised,
             definitions: if definitions.is_empty() { own.clone() } else { Definitions::decode(definitions)? },
             refusal: (!refusal.is_empty()).then(|| ReplyError::Bytes(refusal.to_vec())),
         })
@@ -58,8 +68,32 @@ pub fn ask_all<'a>(engine: &Engine, questions: impl Iterator<Item = (NodeId, Vec
 
 /// Asks nodes for their definitions. Those that equal `own` are not transferred.
 pub fn fetch(engine: &Engine, nodes: impl IntoIterator<Item = NodeId>, own: &Definitions) -> Outcomes<Report> {
-    let digest = own.digest().to_le_bytes();
-    let replies = ask_all(engine, nodes.into_iter().map(|node| (node, vec![&b"DEFINITIONS"[..], &digest])));
+    ask_for_reports(engine, nodes, own, &[b"DEFINITIONS", &own.digest().to_le_bytes()])
+}
+
+/// Like [`fetch`], and also asks each node for its promise.
+pub fn prepare(
+    engine: &Engine,
+    nodes: impl IntoIterator<Item = NodeId>,
+    own: &Definitions,
+    ballot: Version,
+) -> Outcomes<Report> {
+    ask_for_reports(engine, nodes, own, &[b"PREPARE", &own.digest().to_le_bytes(), &encode_ballot(ballot)])
+}
+
+fn encode_ballot(ballot: Version) -> Vec<u8> {
+    let mut encoder = Encoder::default();
+    ballot.encode(&mut encoder);
+    encoder.finish()
+}
+
+fn ask_for_reports(
+    engine: &Engine,
+    nodes: impl IntoIterator<Item = NodeId>,
+    own: &Definitions,
+    question: &[&[u8]],
+) -> Outcomes<Report> {
+    let replies = ask_all(engine, nodes.into_iter().map(|node| (node, question.to_vec())));
     let decode = |reply: Vec<u8>| Report::decode(&reply, own).ok_or(ShardError::Failed(DAMAGED_MESSAGE));
     replies.into_iter().map(|(node, reply)| (node, reply.and_then(decode))).collect()
 }
@@ -73,12 +107,30 @@ pub fn newest(own: &Definitions, reports: &Outcomes<Report>) -> Definitions {
 
 /// Sends the missing definitions to each node that has replied.
 pub fn update(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions) -> Outcomes<()> {
-    let lacking = reports.iter().filter_map(|(node, report)| {
-        let newer = definitions.newer_than(&report.as_ref().ok()?.definitions);
-        (!newer.is_empty()).then(|| (*node, newer.encode()))
+    send_missing(engine, reports, definitions, &[b"MERGE"], |_, missing| !missing.is_empty())
+}
+
+/// Ends a change on each node that has given it a promise, and sends this node the missing definitions.
+pub fn commit(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions, ballot: Version) -> Outcomes<()> {
+    send_missing(engine, reports, definitions, &[b"COMMIT", &encode_ballot(ballot)], |report, _| {
+        report.promised == ballot
+    })
+}
+
+fn send_missing(
+    engine: &Engine,
+    reports: &Outcomes<Report>,
+    definitions: &Definitions,
+    command: &[&[u8]],
+    is_wanted: impl Fn(&Report, &Definitions) -> bool,
+) -> Outcomes<()> {
+    let messages = reports.iter().filter_map(|(node, report)| {
+        let report = report.as_ref().ok()?;
+        let missing = definitions.newer_than(&report.definitions);
+        is_wanted(report, &missing).then(|| (*node, missing.encode()))
     });
-    let lacking: Vec<(NodeId, Vec<u8>)> = lacking.collect();
-    let mut replies = ask_all(engine, lacking.iter().map(|(node, newer)| (*node, vec![&b"MERGE"[..], newer])));
+    let messages: Vec<(NodeId, Vec<u8>)> = messages.collect();
+    let mut replies = ask_all(engine, messages.iter().map(|(node, missing)| (*node, [command, &[missing]].concat())));
     let outcome = |(node, report): (&NodeId, &Result<Report, ShardError>)| {
         (*node, report.as_ref().map_err(Clone::clone).and_then(|_| replies.remove(node).transpose()).map(drop))
     };

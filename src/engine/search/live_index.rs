@@ -11,7 +11,7 @@ use super::stale_slots::StaleSlots;
 use super::{Host, SlotAccess, SlotBusy};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
-use crate::base::{clock, random};
+use crate::base::{clock, memory, random};
 use crate::engine::persistence_state::restriction;
 use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
@@ -32,13 +32,17 @@ pub(super) enum Origin {
 
 pub struct LiveIndex {
     pub name: Vec<u8>,
-    index: Index,
+    pub(super) index: Index,
     stale: StaleSlots,
     /// The number of slots that were stale at first.
     first_stale_count: usize,
     is_rebuilding: AtomicBool,
     is_closed: AtomicBool,
     stale_mark_count: AtomicU64,
+    /// For a temporary index, the steady time of the last query or new document.
+    last_use_ms: AtomicU64,
+    /// True while a thread tries to remove this temporary index on all shards.
+    pub is_being_removed: AtomicBool,
     failures: Mutex<Failures>,
     /// The number of finished queries on this node, and their time.
     pub query_count: SharedCounter,
@@ -78,6 +82,8 @@ impl LiveIndex {
             is_rebuilding: AtomicBool::new(origin == Origin::Load),
             is_closed: AtomicBool::new(false),
             stale_mark_count: AtomicU64::new(0),
+            last_use_ms: AtomicU64::new(clock::steady_ms()),
+            is_being_removed: AtomicBool::new(false),
             failures: Mutex::default(),
             query_count: SharedCounter::default(),
             query_nanos: SharedCounter::default(),
@@ -120,6 +126,29 @@ impl LiveIndex {
     /// If this number has changed during a query, the query may have read a slot that the index did not match.
     pub fn stale_mark_count(&self) -> u64 {
         self.stale_mark_count.load(Ordering::SeqCst)
+    }
+
+    /// Begins the idle time of a temporary index again.
+    #[inline]
+    pub fn note_use(&self) {
+        self.note_earlier_use(0);
+    }
+
+    /// Notes that the index was used `idle_ms` ago.
+    #[inline]
+    pub fn note_earlier_use(&self, idle_ms: u64) {
+        if self.definition().idle_seconds_max.is_some() {
+            self.last_use_ms.fetch_max(clock::steady_ms().saturating_sub(idle_ms), Ordering::Relaxed);
+        }
+    }
+
+    pub fn idle_ms(&self) -> u64 {
+        clock::steady_ms().saturating_sub(self.last_use_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns true for a temporary index that this node has not used for its time.
+    pub fn is_idle(&self) -> bool {
+        self.definition().idle_seconds_max.is_some_and(|seconds| self.idle_ms() >= 1000 * seconds)
     }
 
     /// Stops following the keys. Schedules a last job, so that a pool thread usually frees the memory.
@@ -169,7 +198,10 @@ impl LiveIndex {
             None
         });
         self.on_backlog(match row {
-            Some(row) => self.index.put(id.number(), key, &row),
+            Some(row) => {
+                self.note_use();
+                self.index.put(id.number(), key, &row)
+            }
             None => self.index.remove(id.number(), key),
         });
     }
@@ -278,7 +310,8 @@ impl Job {
         let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
         let mut has_work = !live.is_closed();
         while has_work && clock::steady_ms() < end_ms {
-            has_work = live.index.work() || live.refresh_next(&mut access, hasher) == Ok(true);
+            // The second copy of a merge must not cause evictions.
+            has_work = memory::run_job(|| live.index.work()) || live.refresh_next(&mut access, hasher) == Ok(true);
         }
         if live.is_complete() {
             live.is_rebuilding.store(false, Ordering::Relaxed);

@@ -11,11 +11,14 @@ pub mod rows;
 pub mod shards;
 mod slot_access;
 mod stale_slots;
+#[cfg(test)]
+mod testing;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
+use tokio::sync::Notify;
 
 use self::cursors::Cursors;
 pub use self::live_index::LiveIndex;
@@ -30,7 +33,9 @@ use crate::base::key_slot::SlotId;
 use crate::store::DbRef;
 use crate::store::indexer::{ChangedKeys, KeyIndexer};
 
-#[derive(Default)]
+/// Limit for the long queries that run at the same time. They share the cores, so a slow one delays no other.
+const QUERY_THREADS_MAX: usize = 64;
+
 pub struct Indexes {
     /// Sorted by name.
     live: ArcSwap<Vec<Arc<LiveIndex>>>,
@@ -38,6 +43,17 @@ pub struct Indexes {
     host: OnceLock<Arc<Host>>,
     pub cursors: Cursors,
     pub shards: Shards,
+    /// For the queries that are too long for a worker.
+    pub queries: Pool,
+    /// Tells the first worker that a temporary index is idle.
+    pub idle_found: Notify,
+}
+
+impl Default for Indexes {
+    fn default() -> Indexes {
+        let (live, host, cursors, shards, idle_found) = Default::default();
+        Indexes { live, host, cursors, shards, queries: Pool::new(QUERY_THREADS_MAX), idle_found }
+    }
 }
 
 /// What the background jobs need.
@@ -55,6 +71,18 @@ impl Engine {
         let host = || Arc::new(Host { engine: Arc::downgrade(self), pool: Pool::new(thread_count), thread_count });
         self.indexes.host.get_or_init(host);
         self.indexes.match_catalog(Origin::Load);
+    }
+
+    /// Must be called regularly. Removes the idle cursors, and lets a worker remove the idle temporary indexes.
+    pub fn check_idle_indexes(&self) {
+        self.indexes.cursors.remove_idle();
+        let live = self.indexes.live.load();
+        if self.is_replica() {
+            // A replica does not see the queries of its primary. So the idle time begins when it takes over.
+            live.iter().for_each(|index| index.note_use());
+        } else if live.iter().any(|index| index.is_idle()) {
+            self.indexes.idle_found.notify_one();
+        }
     }
 }
 

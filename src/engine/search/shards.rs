@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
+use cairn_search::Promise;
 use parking_lot::Mutex;
 
 use crate::cluster::coverage::Layout;
@@ -55,8 +56,9 @@ pub struct Shards {
     pub links: OnceLock<Box<dyn ShardLinks>>,
     /// For commands that wait for other shards. If they used the pool of the engine, two nodes could wait for each other.
     pub coordinators: Pool,
-    /// Held while a command changes the definitions on all shards. So each change builds on the one before.
+    /// Held while a command changes the definitions on all shards. So the changes of one node never compete.
     pub change_lock: Mutex<()>,
+    pub promise: Mutex<Promise>,
     /// The layout of the last topology that a command has needed.
     layout: Mutex<Option<(Arc<Topology>, Arc<Layout>)>>,
     /// See [`super::exchange`].
@@ -65,8 +67,8 @@ pub struct Shards {
 
 impl Default for Shards {
     fn default() -> Shards {
-        let (links, change_lock, layout, exchange_thread) = Default::default();
-        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), change_lock, layout, exchange_thread }
+        let (links, change_lock, promise, layout, exchange_thread) = Default::default();
+        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), change_lock, promise, layout, exchange_thread }
     }
 }
 

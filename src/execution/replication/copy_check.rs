@@ -9,7 +9,7 @@ use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::execution::context::Cx;
 use crate::execution::keys::KeyPositions;
 use crate::execution::registry::Command;
-use crate::execution::spec::{ADMIN, CommandGroup, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction, reaction_to};
 use crate::replication::link_to_primary::LinkFault;
 use crate::replication::takeover::Obstacle;
@@ -43,7 +43,7 @@ pub fn note_failure(
     if cause != FailureCause::ServerState && name == "SELECT" {
         session.lacks_database = true;
     }
-    let is_about_index = command.is_some_and(|one| one.spec.group == CommandGroup::Search);
+    let is_about_index = command.is_some_and(|one| one.is_about_index());
     session.failures.push(CommandFailure {
         text,
         cause,

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::execution::CommandLookup;
 use crate::execution::keys;
-use crate::execution::spec::{ADMIN, CommandGroup, PUBSUB, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{ADMIN, PUBSUB, RUNS_SCRIPT, WRITE};
 use crate::replication::stream_parser::Reach;
 
 pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
@@ -21,7 +21,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         "exec" => return Reach::Exec,
         "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
         _ if name.starts_with("function|") => return Reach::Catalog,
-        _ if command.spec.group == CommandGroup::Search && command.has(WRITE) => {
+        _ if command.is_about_index() && command.has(WRITE) => {
             // FT.DROPINDEX DD also removes keys, but the stream has a separate DEL for each of them.
             return Reach::Catalog;
         }

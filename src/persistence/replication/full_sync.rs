@@ -164,7 +164,7 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
     io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
-/// Writes the keys that the log had at the Unix time `moment_ms`, and the current catalog.
+/// Writes the keys that the log had at the Unix time `moment_ms`, and the catalog with the indexes that were removed later.
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
@@ -173,7 +173,7 @@ fn write_earlier_rdb(
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
-    let (config, catalog) = (engine.config.load(), engine.catalog.current());
+    let (config, catalog) = (engine.config.load(), engine.catalog.for_moment(moment_ms));
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };

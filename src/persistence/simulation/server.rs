@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use cairn_search::{Definition, Item, NamedDefinition};
 use parking_lot::Mutex;
 
 use super::change_history::{ChangeHistory, RecordingSink, ReplayOracle, SlotPositions, slot_digest};
@@ -57,6 +58,24 @@ pub fn engine() -> Arc<Engine> {
     Arc::new(Engine::new(LiveConfig::new(config(), None), WORKERS, registry::count(), hasher))
 }
 
+/// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes.
+fn open_indexes(engine: &Arc<Engine>) {
+    let index = |line: &str| {
+        let definition = Definition::parse(line.split(' ').map(Vec::from).collect()).unwrap();
+        let item = Item::Index(NamedDefinition::new(line.into(), definition.into()));
+        (item.name(), Some(item))
+    };
+    let lines = ["SCHEMA field0 TAG field1 TEXT field2 TAG", "ON JSON SCHEMA $..text TAG $.*.list[*] NUMERIC"];
+    let added = engine.catalog.update(|catalog| {
+        catalog.indexes.apply(lines.map(index));
+        Ok(())
+    });
+    added.unwrap();
+    engine.run_no_index_jobs();
+    engine.open_indexes();
+    engine.check_indexes();
+}
+
 fn options(rng: &mut Rng) -> LogOptions {
     let segment_bytes = 4096 << rng.below(4);
     LogOptions {
@@ -93,6 +112,7 @@ impl SimulatedServer {
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));
         engine.change_feeds(|feeds| feeds.set_log(Some(recorder.clone())));
         engine.persistence.end_loading();
+        open_indexes(&engine);
         Ok(SimulatedServer { engine, log: Arc::new(log), recorder })
     }
 
@@ -188,8 +208,9 @@ impl SimulatedServer {
         found
     }
 
-    /// Checks that the keys in memory are the result of all recorded changes.
+    /// Checks that the keys in memory are the result of all recorded changes, and that the indexes match them.
     pub fn check_memory(&self, oracle: &mut ReplayOracle, history: &ChangeHistory) {
+        self.engine.check_indexes();
         for slot in history.slots() {
             let expected = oracle.digest(history, slot, history.len(slot));
             assert_eq!(

@@ -3,9 +3,10 @@
 //! ```text
 //! data   1, which means "before the keys"; a count; indexes
 //! index  name; flags; a count; fields; rule; with STOP_WORDS a count and words; with SYNONYMS a count and words,
-//!        each with a count and groups; timeout; a count; aliases
+//!        each with a count and groups; timeout in milliseconds; a count; aliases
 //! field  name; 1 and its path, or 0; type; options; its place among the sortable fields, or -1;
-//!        for TEXT its number and its weight; for TAG its flags and its separator
+//!        for TEXT its number and its weight; for TAG its flags and its separator;
+//!        for GEOSHAPE 0 if it is flat, or 1
 //! rule   HASH or JSON; a count; prefixes; for each of filter, language field, score field and payload field 1 and its
 //!        text, or 0; score; language; from version 25 on INDEXALL
 //! scdtype00  2, which means "after the keys"; a count; for each dictionary its name, a count, and words, each with 1.0
@@ -53,9 +54,11 @@ mod index_flag {
     pub const MANY_TEXT_FIELDS: u64 = 1 << 7;
     pub const SYNONYMS: u64 = 1 << 8;
     pub const TEMPORARY: u64 = 1 << 9;
+    pub const SOUNDS: u64 = 1 << 10;
     pub const SKIPS_SCAN: u64 = 1 << 12;
     pub const FIELD_ALIAS: u64 = 1 << 14;
     pub const SUFFIXES: u64 = 1 << 16;
+    pub const SHAPES: u64 = 1 << 18;
 }
 
 mod field_type {
@@ -63,12 +66,14 @@ mod field_type {
     pub const NUMERIC: u64 = 2;
     pub const GEO: u64 = 4;
     pub const TAG: u64 = 8;
+    pub const SHAPE: u64 = 32;
 }
 
 mod field_option {
     pub const SORTABLE: u64 = 1 << 0;
     pub const NO_STEM: u64 = 1 << 1;
     pub const NO_INDEX: u64 = 1 << 2;
+    pub const SOUNDS: u64 = 1 << 3;
     pub const UNF: u64 = 1 << 5;
     pub const SUFFIXES: u64 = 1 << 6;
     /// Redis sets it for a JSON field whose order it does not know.
@@ -97,4 +102,4 @@ mod tag_flag {
 /// In the order of their numbers.
 const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian \
     italian indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish \
-    armenian serbian yiddish";
+    armenian serbian yiddish tagalog";

@@ -86,7 +86,7 @@ impl Items {
 
     fn index(&mut self) -> Option<Item> {
         let (name, flags) = (self.text()?, self.integer()?);
-        if !READ_VERSIONS.contains(&self.version) || flags & index_flag::TEMPORARY != 0 {
+        if !READ_VERSIONS.contains(&self.version) {
             return None;
         }
         let (mut arguments, mut schema) = (Arguments::default(), Arguments::default());
@@ -111,7 +111,10 @@ impl Items {
                 groups.iter().for_each(|group| synonyms.add(group, &word));
             }
         }
-        let (_timeout, aliases) = (self.integer()?, self.list(Items::text)?);
+        let (timeout_ms, aliases) = (self.integer()?, self.list(Items::text)?);
+        if has(index_flag::TEMPORARY) && timeout_ms.cast_signed() > 0 {
+            arguments.add_option("TEMPORARY", timeout_ms.div_ceil(1000).to_string());
+        }
         arguments.add("SCHEMA");
         arguments.0.extend(schema.0);
         let definition = Arc::new(Definition::parse(arguments.0).ok()?);
@@ -130,10 +133,14 @@ impl Items {
         match kind {
             field_type::NUMERIC => schema.add("NUMERIC"),
             field_type::GEO => schema.add("GEO"),
+            field_type::SHAPE => schema.add_option("GEOSHAPE", if self.integer()? == 0 { "FLAT" } else { "SPHERICAL" }),
             field_type::TEXT => {
                 let (_number, weight) = (self.integer()?, self.double()?);
                 schema.add("TEXT");
                 schema.add_option("WEIGHT", weight.to_string());
+                if options & field_option::SOUNDS != 0 {
+                    schema.add_option("PHONETIC", "dm:en");
+                }
             }
             field_type::TAG => {
                 let (flags, separator) = (self.integer()?, self.bytes()?);
@@ -147,7 +154,8 @@ impl Items {
             }
             _ => return None,
         }
-        let known = field_option::WORDS.iter().fold(field_option::UNORDERED, |all, (bit, _)| all | bit);
+        let known =
+            field_option::WORDS.iter().fold(field_option::UNORDERED | field_option::SOUNDS, |all, (bit, _)| all | bit);
         let is_given =
             |bit: u64| options & bit != 0 && (bit != field_option::UNF || options & field_option::SORTABLE != 0);
         field_option::WORDS.iter().filter(|(bit, _)| is_given(*bit)).for_each(|(_, word)| schema.add(word));

@@ -7,8 +7,9 @@ use cairn_search::{Definition, Dictionary, Item, NamedDefinition, Synonyms};
 use crate::base::random::Rng;
 use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbWriteOptions, RdbWriter};
 
-const DEFINITIONS: [&str; 3] = [
+const DEFINITIONS: [&str; 4] = [
     "SCHEMA a TEXT",
+    "TEMPORARY 90 LANGUAGE tagalog SCHEMA a TEXT PHONETIC dm:en b GEOSHAPE FLAT c GEOSHAPE INDEXMISSING",
     "PREFIX 2 a: b: NOOFFSETS NOFREQS STOPWORDS 2 x y SCHEMA t AS title TEXT WEIGHT 2.5 NOSTEM WITHSUFFIXTRIE SORTABLE \
      g TAG SEPARATOR ; CASESENSITIVE INDEXEMPTY INDEXMISSING n NUMERIC SORTABLE UNF NOINDEX place GEO",
     "ON JSON FILTER @n>1 LANGUAGE yiddish LANGUAGE_FIELD $.l SCORE 0.3 SCORE_FIELD $.s PAYLOAD_FIELD $.p NOHL NOFIELDS \

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use cairn_search::{Definition, Dictionary, Field, FieldKind, Item, NamedDefinition, Sorting};
+use cairn_search::{Coordinates, Definition, Dictionary, Field, FieldKind, Item, NamedDefinition, Sorting};
 
 use super::{
     AFTER_KEYS, BEFORE_KEYS, DICTIONARIES_ID, LANGUAGES, NAME, NO_TIMEOUT, WRITTEN_VERSION, field_option, field_type,
@@ -45,6 +45,10 @@ fn is_text(field: &Field) -> bool {
     matches!(field.kind, FieldKind::Text(_))
 }
 
+fn has_sounds(field: &Field) -> bool {
+    matches!(&field.kind, FieldKind::Text(options) if options.has_sounds)
+}
+
 fn flags_of(definition: &Definition) -> u64 {
     let (has_hint, fields) = (|hint: &str| definition.hints.contains(hint), &definition.fields);
     let has_many = fields.iter().filter(|field| is_text(field)).count() > FEW_TEXT_FIELDS_MAX;
@@ -58,6 +62,9 @@ fn flags_of(definition: &Definition) -> u64 {
         (has_hint("SKIPINITIALSCAN"), index_flag::SKIPS_SCAN),
         (fields.iter().any(|field| field.name != field.identifier), index_flag::FIELD_ALIAS),
         (fields.iter().any(|field| is_text(field) && field.has_suffix_hint), index_flag::SUFFIXES),
+        (fields.iter().any(has_sounds), index_flag::SOUNDS),
+        (fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_))), index_flag::SHAPES),
+        (definition.idle_seconds_max.is_some(), index_flag::TEMPORARY),
     ])
 }
 
@@ -108,7 +115,7 @@ impl<W: Write> Items<'_, W> {
             self.unsigned(groups.len() as u64)?;
             groups.iter().try_for_each(|group| self.text(group))?;
         }
-        self.unsigned(NO_TIMEOUT)?;
+        self.unsigned(definition.idle_seconds_max.map_or(NO_TIMEOUT, |seconds| 1000 * seconds))?;
         self.unsigned(aliases.len() as u64)?;
         aliases.iter().try_for_each(|alias| self.text(alias))
     }
@@ -123,11 +130,13 @@ impl<W: Write> Items<'_, W> {
             FieldKind::Tag(_) => field_type::TAG,
             FieldKind::Numeric => field_type::NUMERIC,
             FieldKind::Geo => field_type::GEO,
+            FieldKind::Shape(_) => field_type::SHAPE,
         })?;
         self.unsigned(bits([
             (is_sortable(field), field_option::SORTABLE),
             (field.sorting == Sorting::Unchanged, field_option::UNF),
             (matches!(&field.kind, FieldKind::Text(options) if !options.stems), field_option::NO_STEM),
+            (has_sounds(field), field_option::SOUNDS),
             (!field.is_indexed, field_option::NO_INDEX),
             (field.has_suffix_hint, field_option::SUFFIXES),
             (field.indexes_empty, field_option::EMPTY),
@@ -145,6 +154,7 @@ impl<W: Write> Items<'_, W> {
                 self.unsigned(tag_flag::DEFAULT | bits([(options.is_case_sensitive, tag_flag::CASE_SENSITIVE)]))?;
                 self.bytes(&[options.separator.unwrap_or(0)])
             }
+            FieldKind::Shape(coordinates) => self.unsigned((*coordinates == Coordinates::Spherical).into()),
             FieldKind::Numeric | FieldKind::Geo => Ok(()),
         }
     }

@@ -28,15 +28,17 @@ struct Group {
 }
 
 pub(super) struct Groups<'p> {
-    grouping: &'p Grouping,
-    groups: HashTable<Group>,
+    pub grouping: &'p Grouping,
+    groups: Vec<Group>,
+    /// Indexes into `groups`.
+    table: HashTable<usize>,
     seed: u64,
     bytes: usize,
 }
 
 impl<'p> Groups<'p> {
     pub fn new(grouping: &'p Grouping, seed: u64) -> Groups<'p> {
-        Groups { grouping, groups: HashTable::new(), seed, bytes: 0 }
+        Groups { grouping, groups: Vec::new(), table: HashTable::new(), seed, bytes: 0 }
     }
 
     #[inline]
@@ -72,39 +74,50 @@ impl<'p> Groups<'p> {
 
     #[inline]
     fn add_to(&mut self, key: &[&Scalar<'_>], age: Age, row: &[Cell<'_>]) -> Result<(), Error> {
-        let (grouping, seed, before, mut bytes) = (self.grouping, self.seed, self.bytes, 0);
-        for (reduction, state) in grouping.reductions.iter().zip(self.states(key, age)) {
+        let group = self.find_or_add(key, age)?;
+        self.grouping.reductions.iter().enumerate().try_for_each(|(number, reduction)| {
             let inputs = reduction.inputs.map(|column| column.and_then(|column| row[column].as_ref()).unwrap_or(NULL));
-            bytes += reduction.reducer.add(state, inputs, age, seed);
-            check_memory(before + bytes)?;
-        }
-        self.bytes += bytes;
-        check_memory(self.bytes)
+            self.reduce(group, number, inputs, age)
+        })
     }
 
-    /// Finds or adds a group.
+    /// Passes the values of a row to the reducer with this number.
+    #[inline(always)]
+    pub fn reduce(&mut self, group: usize, number: usize, inputs: [&Scalar<'_>; 2], age: Age) -> Result<(), Error> {
+        let state = &mut self.groups[group].states[number];
+        match self.grouping.reductions[number].reducer.add(state, inputs, age, self.seed) {
+            0 => Ok(()),
+            bytes => {
+                self.bytes += bytes;
+                check_memory(self.bytes)
+            }
+        }
+    }
+
+    /// Returns the number of the group with this key. `age` is that of one of its rows.
     #[inline]
-    fn states(&mut self, key: &[&Scalar<'_>], age: Age) -> &mut [State] {
+    pub fn find_or_add(&mut self, key: &[&Scalar<'_>], age: Age) -> Result<usize, Error> {
         let mut hasher = FixedState::with_seed(self.seed).build_hasher();
         key.iter().for_each(|value| value.hash(&mut hasher));
-        let hash = hasher.finish();
-        let is_equal = |group: &Group| group.key.iter().zip(key).all(|(one, other)| one.total_order(other).is_eq());
-        let new_group = || {
-            let key: Box<[_]> = key.iter().map(|value| (*value).clone().into_owned()).collect();
-            let states: Box<[_]> = self.grouping.reductions.iter().map(|one| one.reducer.new_state()).collect();
-            let key_bytes = size_of_val(&*key) + key.iter().map(Scalar::heap_bytes).sum::<usize>();
-            self.bytes += 2 * size_of::<Group>() + key_bytes + size_of_val(&*states);
-            Group { hash, key, age, states }
-        };
-        let group = self.groups.entry(hash, is_equal, |group| group.hash).or_insert_with(new_group).into_mut();
-        group.age = group.age.min(age);
-        &mut group.states
+        let (hash, groups) = (hasher.finish(), &mut self.groups);
+        let is_equal = |at: &usize| groups[*at].key.iter().zip(key).all(|(one, other)| one.total_order(other).is_eq());
+        if let Some(&number) = self.table.find(hash, is_equal) {
+            groups[number].age = groups[number].age.min(age);
+            return Ok(number);
+        }
+        let key: Box<[_]> = key.iter().map(|value| (*value).clone().into_owned()).collect();
+        let states: Box<[_]> = self.grouping.reductions.iter().map(|one| one.reducer.new_state()).collect();
+        let key_bytes = size_of_val(&*key) + key.iter().map(Scalar::heap_bytes).sum::<usize>();
+        self.bytes += 2 * size_of::<Group>() + key_bytes + size_of_val(&*states);
+        groups.push(Group { hash, key, age, states });
+        self.table.insert_unique(hash, groups.len() - 1, |number| groups[*number].hash);
+        check_memory(self.bytes).map(|()| groups.len() - 1)
     }
 
     /// Returns one row for each group, with the oldest first.
     pub fn finish(self, width: usize) -> Result<Vec<Row>, Error> {
         check_memory(self.groups.len().saturating_mul(width * size_of::<Cell<'_>>()))?;
-        let mut groups: Vec<Group> = self.groups.into_iter().collect();
+        let mut groups = self.groups;
         groups.sort_unstable_by(|one, other| {
             one.age.cmp(&other.age).then_with(|| Scalar::total_order_of_lists(&one.key, &other.key))
         });
@@ -132,8 +145,11 @@ impl<'p> Groups<'p> {
         decoder.list(|decoder| {
             let (grouping, age, mut bytes) = (self.grouping, decode_age(decoder)?, 0);
             let key: Vec<Scalar<'_>> = grouping.keys.iter().map(|_| decoder.cell()?).collect::<Option<_>>()?;
-            for (reduction, state) in grouping.reductions.iter().zip(self.states(&key.iter().collect::<Vec<_>>(), age))
-            {
+            let group = match self.find_or_add(&key.iter().collect::<Vec<_>>(), age) {
+                Ok(group) => group,
+                Err(error) => return Some(Err(error)),
+            };
+            for (reduction, state) in grouping.reductions.iter().zip(&mut self.groups[group].states) {
                 bytes += reduction.reducer.merge(state, decoder)?;
             }
             self.bytes += bytes;

@@ -9,6 +9,7 @@
 //! order. In a cluster, each shard runs the first stage, and sends what it has collected.
 
 mod arrange;
+mod columns;
 mod group;
 mod pipeline;
 mod reducers;

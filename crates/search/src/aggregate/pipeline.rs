@@ -4,7 +4,7 @@ use super::reducers::Reducer;
 use super::steps::{Kind, ReducerCall, SortKey, Step};
 use crate::definition::{Definition, FieldKind, KeyType, Sorting};
 use crate::error::AggregateError as Error;
-use crate::expression::Expression;
+use crate::expression::{Expression, MATCHED_TERMS};
 
 const STEPS_MAX: usize = 1024;
 const COLUMNS_MAX: usize = 4096;
@@ -35,6 +35,7 @@ pub enum Source {
 pub(super) enum Input {
     Key,
     Score,
+    Terms,
     /// The first value of the field with this number.
     Number(usize),
     Text(usize, Sorting),
@@ -140,6 +141,11 @@ impl Pipeline {
             builder.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
         }
         Ok(builder.pipeline)
+    }
+
+    /// Returns true if the query must have `lists_terms`.
+    pub fn needs_terms(&self) -> bool {
+        self.inputs.iter().any(|(input, _)| matches!(input, Input::Terms))
     }
 
     pub fn sources(&self) -> &[Source] {
@@ -274,12 +280,16 @@ impl Builder<'_> {
     fn column(&mut self, name: &[u8]) -> Result<usize, Error> {
         if let Some(property) = self.property(name) {
             return Ok(property.read);
+        } else if name == MATCHED_TERMS && !self.has_groups {
+            return self.input(Input::Terms);
         }
         let has_whole = self.pipeline.whole.is_some();
         let column = match self.definition.find_field(name).map(|at| (at, &self.definition.fields[at])) {
             Some((at, field)) if !self.has_groups => match (&field.kind, field.sorting) {
                 (FieldKind::Numeric, _) => self.input(Input::Number(at))?,
-                (FieldKind::Geo, _) | (_, Sorting::None) => self.source(Source::First(field.identifier.clone()))?,
+                (FieldKind::Geo | FieldKind::Shape(_), _) | (_, Sorting::None) => {
+                    self.source(Source::First(field.identifier.clone()))?
+                }
                 (_, Sorting::Normalized) if has_whole => self.source(Source::First(field.identifier.clone()))?,
                 (_, sorting) => self.input(Input::Text(at, sorting))?,
             },

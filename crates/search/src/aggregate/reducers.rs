@@ -92,11 +92,24 @@ impl Reducer {
         }
     }
 
+    /// Returns false if [`Reducer::add`] ignores the age.
+    pub fn needs_age(self) -> bool {
+        matches!(self, Reducer::First { .. } | Reducer::Sample(_))
+    }
+
     /// Adds the value of a row. `order` is the value after BY. Returns the number of bytes by which the state has grown.
-    #[inline]
-    pub fn add(self, state: &mut State, [value, order]: [&Scalar<'_>; 2], age: Age, seed: u64) -> usize {
-        match (self, &mut *state, value) {
+    #[inline(always)]
+    pub fn add(self, state: &mut State, inputs: [&Scalar<'_>; 2], age: Age, seed: u64) -> usize {
+        match (self, &mut *state, inputs[0]) {
             (Reducer::Count, State::Fold { count, .. }, _) => *count += 1,
+            (_, State::Fold { .. }, Scalar::Number(number)) => self.add_numbers(state, 1, *number, 0.0),
+            _ => return self.add_other(state, inputs, age, seed),
+        }
+        0
+    }
+
+    fn add_other(self, state: &mut State, [value, order]: [&Scalar<'_>; 2], age: Age, seed: u64) -> usize {
+        match (self, &mut *state, value) {
             (Reducer::First { .. }, State::Candidates(all), _) => return self.offer(all, order, age, value),
             (_, _, Scalar::Null) => {}
             (_, State::Candidates(all), _) => {
@@ -116,7 +129,7 @@ impl Reducer {
     }
 
     /// Adds the content of another [`State::Fold`] or [`State::Moments`].
-    #[inline]
+    #[inline(always)]
     fn add_numbers(self, state: &mut State, added_count: u64, added: f64, added_squares: f64) {
         match state {
             _ if added_count == 0 => {}

@@ -7,13 +7,13 @@ use smallvec::SmallVec;
 use super::arrange::{FirstRows, Row, row_bytes};
 use super::group::Groups;
 use super::pipeline::{Collection, Formula, Input, Pipeline, RowStep, Stage};
-use super::{Age, Cell};
+use super::{Age, Cell, columns};
 use crate::definition::Sorting;
 use crate::error::{AggregateError as Error, ExpressionError};
 use crate::expression::Scalar;
 use crate::meter::Meter;
 use crate::search::{Hit, Match, Matches};
-use crate::text::to_lower_case;
+use crate::text::{shown_term, to_lower_case};
 use crate::wire::{Decoder, Encoder};
 
 /// The work for each column of a row, in the unit of [`Meter`].
@@ -50,6 +50,8 @@ pub struct Aggregation<'p> {
 pub struct Table {
     /// The number of matches, or of the groups of the last GROUPBY, minus the rows that FILTER has dropped.
     pub total: u64,
+    /// True if some matches are missing, because the caller has accepted a timeout.
+    pub is_partial: bool,
     /// Names with their columns.
     properties: Vec<(Vec<u8>, usize)>,
     whole: Option<usize>,
@@ -87,7 +89,15 @@ impl<'p> Aggregation<'p> {
         let (meter, mut row) = (Meter::new(must_stop), vec![None; self.pipeline.width]);
         self.total += matches.count() as u64;
         if !matches!(&self.collector, Collector::Rows(rows) if rows.is_sorted_by_age()) {
-            return matches.iter().try_for_each(|found| self.add_match(found, &mut row, load, &meter));
+            let has_only_columns = self.pipeline.sources.is_empty() && self.stage.steps.is_empty();
+            return matches.parts().iter().try_for_each(|part| {
+                if let (Collector::Groups(groups), true) = (&mut self.collector, has_only_columns)
+                    && let Some(outcome) = columns::add_segment(groups, self.pipeline, part, &meter)
+                {
+                    return Ok(outcome?);
+                }
+                part.iter().try_for_each(|found| self.add_match(matches, found, &mut row, load, &meter))
+            });
         }
         // The total needs the result of each filter.
         let has_filter = self.stage.steps.iter().any(|step| matches!(step, RowStep::Filter(_)));
@@ -95,7 +105,7 @@ impl<'p> Aggregation<'p> {
             if !has_filter && matches!(&self.collector, Collector::Rows(rows) if rows.is_full()) {
                 break;
             }
-            self.add_match(found, &mut row, load, &meter)?;
+            self.add_match(matches, found, &mut row, load, &meter)?;
         }
         Ok(())
     }
@@ -103,6 +113,7 @@ impl<'p> Aggregation<'p> {
     #[inline]
     fn add_match<'s, E: From<Error>>(
         &mut self,
+        matches: &Matches<'s>,
         found: Match<'s>,
         row: &mut [Cell<'s>],
         load: Loader<'_, E>,
@@ -121,6 +132,9 @@ impl<'p> Aggregation<'p> {
             row[column] = match (input, &new_row) {
                 (Input::Key, _) => Some(Scalar::Text(found.key().into())),
                 (Input::Score, _) => Some(Scalar::Number(found.score)),
+                (Input::Terms, _) => {
+                    Some(Scalar::List(matches.terms(found).into_iter().map(|it| shown_term(it).into()).collect()))
+                }
                 (Input::Number(field), None) => found.number(field).map(Scalar::Number),
                 (Input::Text(field, _), None) => found.text(field).map(|text| Scalar::Text(text.into())),
                 (Input::Number(field), Some(new)) => new.first_value(field).map(crate::row::number).map(Scalar::Number),
@@ -198,7 +212,7 @@ impl<'p> Aggregation<'p> {
             (total, rows) = next.end_stage()?;
         }
         let properties = pipeline.properties.iter().map(|property| (property.name.clone(), property.shown)).collect();
-        Ok(Table { total, properties, whole: pipeline.whole, rows: rows.into() })
+        Ok(Table { total, is_partial: false, properties, whole: pipeline.whole, rows: rows.into() })
     }
 
     fn end_stage(self) -> Result<(u64, Vec<Row>), Error> {

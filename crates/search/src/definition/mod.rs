@@ -3,15 +3,18 @@
 mod filter;
 mod item;
 mod parse;
+mod promise;
 mod set;
 mod synonyms;
 
 use std::collections::BTreeSet;
 
 pub use self::item::{Dictionary, Item, ItemName, NamedDefinition};
+pub use self::promise::Promise;
 pub use self::set::{Change, Definitions, Version};
 pub use self::synonyms::Synonyms;
 use crate::expression::Expression;
+use crate::shape::Coordinates;
 use crate::text::Language;
 
 /// A set of text fields, with the [`TextOptions::bit`] of each.
@@ -47,6 +50,8 @@ pub struct Definition {
     pub tells_fields_apart: bool,
     /// Options such as NOHL, which only save memory or time in Redis. They have no effect here.
     pub hints: BTreeSet<&'static str>,
+    /// TEMPORARY: after this time without a query or a new document, the index and its keys are removed.
+    pub idle_seconds_max: Option<u64>,
     pub fields: Vec<Field>,
 }
 
@@ -72,6 +77,7 @@ pub enum FieldKind {
     Tag(TagOptions),
     Numeric,
     Geo,
+    Shape(Coordinates),
 }
 
 impl FieldKind {
@@ -81,6 +87,7 @@ impl FieldKind {
             FieldKind::Tag(_) => "TAG",
             FieldKind::Numeric => "NUMERIC",
             FieldKind::Geo => "GEO",
+            FieldKind::Shape(_) => "GEOSHAPE",
         }
     }
 }
@@ -98,6 +105,8 @@ pub enum Sorting {
 pub struct TextOptions {
     pub weight: f64,
     pub stems: bool,
+    /// PHONETIC: a word also finds the words that sound like it.
+    pub has_sounds: bool,
     /// The number of text fields before this one.
     pub(crate) bit: u8,
 }
@@ -120,6 +129,17 @@ pub struct TagOptions {
     pub is_case_sensitive: bool,
 }
 
+impl Field {
+    /// Returns true if the index can sort by this field without the keys.
+    pub fn has_order(&self) -> bool {
+        match self.kind {
+            FieldKind::Numeric => true,
+            FieldKind::Text(_) | FieldKind::Tag(_) => self.sorting != Sorting::None,
+            FieldKind::Geo | FieldKind::Shape(_) => false,
+        }
+    }
+}
+
 impl KeyType {
     pub fn name(self) -> &'static str {
         match self {
@@ -133,6 +153,11 @@ impl Definition {
     /// Returns the index of a field in `fields`.
     pub fn find_field(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
+    }
+
+    /// Returns the name of the hash field with the payload. JSON documents have none.
+    pub(crate) fn hash_payload_field(&self) -> Option<&[u8]> {
+        self.payload_field.as_deref().filter(|_| self.key_type == KeyType::Hash)
     }
 
     /// Returns a hash of the keys and fields that the index covers. It does not depend on the form of the arguments.

@@ -8,12 +8,15 @@ use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions
 use crate::error::DefinitionError as Error;
 use crate::expression::Expression;
 use crate::number::{parse_count, parse_number};
+use crate::shape::Coordinates;
 use crate::text::{Language, to_lower_case};
 
 const FIELDS_MAX: usize = 1024;
 const TEXT_FIELDS_MAX: usize = FieldSet::BITS as usize;
 const STOP_WORDS_MAX: usize = 1024;
 const HINTS: [&str; 4] = ["MAXTEXTFIELDS", "NOHL", "NOFREQS", "SKIPINITIALSCAN"];
+/// As in Redis, all of them mean the algorithm Double Metaphone.
+const MATCHERS: [&str; 4] = ["dm:en", "dm:es", "dm:fr", "dm:pt"];
 
 /// The arguments that are not parsed yet.
 struct Arguments<'a>(&'a [Vec<u8>]);
@@ -46,10 +49,6 @@ impl<'a> Arguments<'a> {
         let count = self.option(option, parse_count)?;
         count.map(|count| self.0.split_off(..count).ok_or(Error::MissingValue(option))).transpose()
     }
-
-    fn refuse(&mut self, option: &'static str) -> Result<(), Error> {
-        if self.skip(option) { Err(Error::Unsupported(option)) } else { Ok(()) }
-    }
 }
 
 impl Definition {
@@ -69,6 +68,7 @@ impl Definition {
             has_positions: true,
             tells_fields_apart: true,
             hints: BTreeSet::new(),
+            idle_seconds_max: None,
             fields: Vec::new(),
         };
         let mut rest = Arguments(&arguments);
@@ -114,7 +114,7 @@ impl Definition {
         };
         let score = |text| parse_number(text).filter(|score| (0.0..=1.0).contains(score));
         let name = |text: &[u8]| Some(text.to_vec());
-        rest.refuse("TEMPORARY")?;
+        let seconds = |text| parse_count(text).filter(|seconds| (1..=u32::MAX as usize).contains(seconds));
         if let Some(key_type) = rest.option("ON", key_type)? {
             self.key_type = key_type;
         } else if let Some(prefixes) = rest.list("PREFIX")? {
@@ -136,6 +136,8 @@ impl Definition {
                 return Err(Error::TooMany(STOP_WORDS_MAX, "stop words"));
             }
             self.stop_words = Some(words.iter().map(|word| to_lower_case(word)).collect());
+        } else if let Some(seconds) = rest.option("TEMPORARY", seconds)? {
+            self.idle_seconds_max = Some(seconds as u64);
         } else if rest.skip("NOOFFSETS") {
             self.has_positions = false;
         } else if rest.skip("NOFIELDS") {
@@ -149,11 +151,12 @@ impl Definition {
     }
 
     fn parse_kind(&self, name: &[u8], rest: &mut Arguments<'_>) -> Result<FieldKind, Error> {
-        ["GEOSHAPE", "VECTOR"].into_iter().try_for_each(|kind| rest.refuse(kind))?;
         match &rest.next().ok_or_else(|| Error::NoType(name.into()))?.to_ascii_uppercase()[..] {
             b"TEXT" => match self.fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_))).count() {
                 TEXT_FIELDS_MAX => Err(Error::TooMany(TEXT_FIELDS_MAX, "TEXT fields")),
-                count => Ok(FieldKind::Text(TextOptions { weight: 1.0, stems: true, bit: count as u8 })),
+                count => {
+                    Ok(FieldKind::Text(TextOptions { weight: 1.0, stems: true, has_sounds: false, bit: count as u8 }))
+                }
             },
             b"TAG" => {
                 let separator = (self.key_type == KeyType::Hash).then_some(b',');
@@ -161,6 +164,11 @@ impl Definition {
             }
             b"NUMERIC" => Ok(FieldKind::Numeric),
             b"GEO" => Ok(FieldKind::Geo),
+            b"GEOSHAPE" => {
+                let named = [Coordinates::Flat, Coordinates::Spherical].into_iter().find(|it| rest.skip(it.name()));
+                Ok(FieldKind::Shape(named.unwrap_or(Coordinates::Spherical)))
+            }
+            b"VECTOR" => Err(Error::Unsupported("VECTOR")),
             _ => Err(Error::InvalidType(name.into())),
         }
     }
@@ -211,9 +219,12 @@ impl Field {
     fn parse_option(&mut self, rest: &mut Arguments<'_>) -> Result<bool, Error> {
         match &mut self.kind {
             FieldKind::Text(options) => {
-                rest.refuse("PHONETIC")?;
+                let is_matcher = |name: &[u8]| MATCHERS.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
                 if let Some(weight) = rest.option("WEIGHT", parse_number)? {
                     options.weight = weight;
+                    return Ok(true);
+                } else if rest.option("PHONETIC", |name| is_matcher(name).then_some(()))?.is_some() {
+                    options.has_sounds = true;
                     return Ok(true);
                 } else if rest.skip("NOSTEM") {
                     options.stems = false;
@@ -231,7 +242,7 @@ impl Field {
                     return Ok(true);
                 }
             }
-            FieldKind::Numeric | FieldKind::Geo => {}
+            FieldKind::Numeric | FieldKind::Geo | FieldKind::Shape(_) => {}
         }
         let has_terms = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
         if rest.skip("SORTABLE") {

@@ -31,6 +31,11 @@ pub struct Version {
 }
 
 impl Version {
+    /// Returns a higher version.
+    pub fn next(self, unix_ms: u64, random: u64) -> Version {
+        Version { counter: self.counter.saturating_add(1).max(unix_ms), tie_breaker: random }
+    }
+
     pub fn encode(self, encoder: &mut Encoder) {
         encoder.number(self.counter);
         encoder.number(self.tie_breaker);
@@ -135,13 +140,19 @@ impl Definitions {
 
     // ---- the exchange between nodes -------------------------------------------------------------------------------
 
-    /// Returns the changes with versions above the present ones, for [`Definitions::merge`].
+    /// Returns the highest version of all names.
+    pub fn highest_version(&self) -> Version {
+        self.entries.values().map(|entry| entry.version).max().unwrap_or_default()
+    }
+
+    /// Returns changes with their version, for [`Definitions::merge`].
+    pub fn of_changes(changes: Vec<Change>, version: Version) -> Definitions {
+        Definitions::of(changes.into_iter().map(|(name, item)| (name, Entry::new(version, item))).collect())
+    }
+
+    /// Returns the changes with a version above the present ones, for [`Definitions::merge`].
     pub fn with_new_versions(&self, changes: Vec<Change>, unix_ms: u64, random: u64) -> Definitions {
-        let entry = |(name, item): Change| {
-            let counter = self.version(&name).unwrap_or_default().counter.saturating_add(1).max(unix_ms);
-            (name, Entry::new(Version { counter, tie_breaker: random }, item))
-        };
-        Definitions::of(changes.into_iter().map(entry).collect())
+        Definitions::of_changes(changes, self.highest_version().next(unix_ms, random))
     }
 
     fn of(entries: BTreeMap<ItemName, Entry>) -> Definitions {

@@ -7,7 +7,7 @@ use chrono::Datelike;
 use super::Scalar;
 use super::time::{format_time, parse_time, with_time};
 use crate::error::ExpressionError as Error;
-use crate::geo::{distance_m, parse_degrees};
+use crate::place::{distance_m, parse_degrees};
 
 const TIME_FORMAT_BYTES_MAX: usize = 1024;
 const SPLIT_PARTS_MAX: usize = 1024;

@@ -17,6 +17,9 @@ use crate::error::ExpressionError as Error;
 /// Limit for all texts that one evaluation reads or makes. The work of each function is linear in them.
 const BYTES_MAX: usize = 128 << 20;
 
+/// The function `matched_terms` reads a property with this name.
+pub(crate) const MATCHED_TERMS: &[u8] = b"matched_terms()";
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expression {
     root: Term,
@@ -35,6 +38,8 @@ enum Term {
     Exists(Box<Term>),
     /// A condition, and the values if it is true and if it is false.
     Case(Box<[Term; 3]>),
+    /// The first items of a list, and their number.
+    First(Box<Term>, usize),
     Call(Function, Vec<Term>),
 }
 
@@ -123,6 +128,10 @@ impl<'a> Evaluation<'a, '_, '_> {
                 value => value.map(|_| true)?.into(),
             },
             Term::Case(parts) => self.value(&parts[if self.truth(&parts[0])? { 1 } else { 2 }])?,
+            Term::First(list, count) => match self.value(list)? {
+                Scalar::List(items) => Scalar::List(items.into_iter().take(*count).collect()),
+                other => other,
+            },
             Term::Call(function, arguments) => {
                 let arguments: SmallVec<[_; 4]> =
                     arguments.iter().map(|argument| self.value(argument)).collect::<Result<_, _>>()?;

@@ -15,6 +15,7 @@ use crate::text::{can_be_escaped, quoted_length, unescape, word_length};
 
 const BYTES_MAX: usize = 64 << 10;
 const DEPTH_MAX: usize = 64;
+const MATCHED_TERMS_DEFAULT: usize = 100;
 const PROPERTIES_MAX: usize = 1024;
 
 /// The binary operators, from the lowest precedence. Within a level, `<=` must come before its prefix `<`.
@@ -119,14 +120,16 @@ impl<'t> Parser<'t> {
                 let length = quoted_length(self.rest, quote).ok_or_else(|| self.unexpected("a closing quote"))?;
                 Ok(Term::Literal(unescape(&self.take(length)[1..length - 1], can_be_escaped).into()))
             }
-            b'@' if let length @ 1.. = word_length(&self.rest[1..]) => self.property(length),
+            b'@' if let length @ 1.. = word_length(&self.rest[1..]) => {
+                let name = unescape(&self.take(1 + length)[1..], can_be_escaped);
+                self.property(name)
+            }
             b'0'..=b'9' | b'.' => self.number(),
             _ => self.name(),
         }
     }
 
-    fn property(&mut self, length: usize) -> Result<Term, Error> {
-        let name = unescape(&self.take(1 + length)[1..], can_be_escaped);
+    fn property(&mut self, name: Vec<u8>) -> Result<Term, Error> {
         let index = self.properties.iter().position(|known| *known == name).unwrap_or(self.properties.len());
         if index == PROPERTIES_MAX {
             return Err(Error::TooMany(PROPERTIES_MAX, "properties"));
@@ -172,6 +175,14 @@ impl<'t> Parser<'t> {
                 <[Term; 1]>::try_from(arguments).map(|[inner]| Term::Exists(Box::new(inner))).or(Err(wrong_count))
             }
             b"case" => arguments.try_into().map(Term::Case).or(Err(wrong_count)),
+            b"matched_terms" => {
+                let count = match arguments[..] {
+                    [] => MATCHED_TERMS_DEFAULT,
+                    [Term::Literal(Scalar::Number(count))] => count as usize,
+                    _ => return Err(Error::InvalidArgument("matched_terms")),
+                };
+                Ok(Term::First(Box::new(self.property(super::MATCHED_TERMS.to_vec())?), count))
+            }
             name => match Function::find(name) {
                 Some(function) if function.takes(arguments.len()) => Ok(Term::Call(function, arguments)),
                 Some(_) => Err(wrong_count),

@@ -42,6 +42,19 @@ pub struct Index {
 #[repr(align(128))]
 struct PartitionLock(Mutex<Partition>);
 
+/// Dropping it ends a job, also after a panic. Otherwise its segments would never be merged again.
+struct JobEnd<'a> {
+    partition: &'a Mutex<Partition>,
+    sources: &'a [SegmentVersion],
+    merged: Option<Segment>,
+}
+
+impl Drop for JobEnd<'_> {
+    fn drop(&mut self) {
+        self.partition.lock().end_job(self.sources, self.merged.take());
+    }
+}
+
 /// How much [`Index::work`] has to do in the partition of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[must_use]
@@ -143,13 +156,13 @@ impl Index {
         kinds.rotate_left(self.prefers_merge.fetch_not(Ordering::Relaxed).into());
         let Some((partition, job)) = kinds.into_iter().find_map(take) else { return false };
         let (Job::Invert(sources) | Job::Merge(sources)) = &job;
+        let mut end = JobEnd { partition, sources, merged: None };
         sources.iter().for_each(|source| _ = source.segment.invert(&self.definition, self.seed));
-        let merged = matches!(job, Job::Merge(_)).then(|| {
+        end.merged = matches!(job, Job::Merge(_)).then(|| {
             Segment::merge(
                 &sources.iter().map(|source| (&*source.segment, &source.removed.documents)).collect::<Vec<_>>(),
             )
         });
-        partition.lock().end_job(sources, merged);
         true
     }
 

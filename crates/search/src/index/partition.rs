@@ -207,7 +207,7 @@ impl Partition {
         let is_first = |state: &SegmentState| Arc::ptr_eq(&state.part.segment, &sources[0].segment);
         let index = self.documents.segments.iter().position(is_first).expect("only its job replaces a busy segment");
         let Some(merged) = merged else {
-            self.documents.segments[index].is_busy = false;
+            self.documents.segments[index..][..sources.len()].iter_mut().for_each(|state| state.is_busy = false);
             return;
         };
         let mut merged = SegmentVersion::new(merged);

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::{AndForm, Closeness, Kind, Node, Query};
 use crate::definition::{Definition, FieldKind, FieldSet};
-use crate::text::{Pattern, STEM_MARK, WildcardPart};
+use crate::text::{Pattern, WildcardPart, shown_term};
 
 struct Lines<'d> {
     definition: &'d Definition,
@@ -85,16 +85,15 @@ impl Lines<'_> {
         match &node.kind {
             Kind::All => self.line("<WILDCARD>"),
             Kind::Nothing => self.line("<empty>"),
-            Kind::Word { word, fields, stems, .. } if stems.is_empty() => {
+            Kind::Word { word, fields, stems, sound: None, .. } if stems.is_empty() => {
                 self.line(&(self.prefix(*fields) + &text(word)))
             }
-            Kind::Word { word, fields, stems, .. } => {
+            Kind::Word { word, fields, stems, sound, .. } => {
                 let prefix = self.prefix(*fields);
                 self.block(&format!("{prefix}UNION {{"), |lines| {
                     lines.line(&format!("{prefix}{}", text(word)));
-                    for stem in stems {
-                        let (sign, stem) = stem.strip_prefix(&[STEM_MARK]).map_or(("", &stem[..]), |stem| ("+", stem));
-                        lines.line(&format!("{prefix}{sign}{}(expanded)", text(stem)));
+                    for term in sound.iter().chain(stems) {
+                        lines.line(&format!("{prefix}{}(expanded)", text(&shown_term(term))));
                     }
                 });
             }
@@ -110,6 +109,9 @@ impl Lines<'_> {
             Kind::Circle { field, circle } => {
                 let (name, place) = (self.name(*field), format!("{:.6},{:.6}", circle.longitude, circle.latitude));
                 self.line(&format!("GEO {name}:{{{place} --> {:.6} m}}", circle.radius_m));
+            }
+            Kind::Shape { field, relation, .. } => {
+                self.line(&format!("GEOSHAPE{{@{} {relation:?}}}", self.name(*field)))
             }
             Kind::Missing { field } => self.line(&format!("ISMISSING{{{}}}", self.name(*field))),
             Kind::And { children, form: AndForm::Phrase, .. } => self.nodes("EXACT {", children),

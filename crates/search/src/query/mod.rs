@@ -6,11 +6,13 @@ mod operands;
 mod parser;
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 pub(crate) use self::operands::PATTERN_BYTES_MAX;
 use crate::definition::{Definition, FieldKind, FieldSet, Synonyms};
 use crate::error::QueryError;
-use crate::geo::Circle;
+use crate::place::Circle;
+use crate::shape::{Relation, Shape};
 use crate::text::{Language, Pattern};
 
 /// The grammar of a query. The dialects 2 to 4 of Redis have the same one.
@@ -20,6 +22,16 @@ pub enum Dialect {
     #[default]
     First,
     Second,
+}
+
+/// The further words for which a word of a query stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Expander {
+    #[default]
+    All,
+    Stems,
+    Synonyms,
+    Sounds,
 }
 
 /// The options of FT.SEARCH that change the meaning of its query.
@@ -32,6 +44,7 @@ pub struct QueryOptions<'a> {
     pub language: Option<Language>,
     /// VERBATIM: words stand only for themselves.
     pub is_verbatim: bool,
+    pub expander: Expander,
     /// NOSTOPWORDS.
     pub keeps_stop_words: bool,
     /// SLOP and INORDER. They apply to each AND, except phrases.
@@ -42,15 +55,25 @@ pub struct QueryOptions<'a> {
     pub synonyms: Option<&'a Synonyms>,
 }
 
+impl QueryOptions<'_> {
+    fn expands(&self, expander: Expander) -> bool {
+        !self.is_verbatim && [Expander::All, expander].contains(&self.expander)
+    }
+}
+
 /// A parsed query. It is valid only for the definition with which it was parsed.
 #[derive(Clone, Debug)]
 pub struct Query {
     pub(crate) root: Node,
+    /// PAYLOAD, for [`Scorer::Hamming`](crate::Scorer::Hamming).
+    pub payload: Vec<u8>,
+    /// True if each [`Match`](crate::Match) needs the terms that it has, for the function `matched_terms`.
+    pub lists_terms: bool,
 }
 
 impl Query {
     pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Result<Query, QueryError> {
-        Ok(Query { root: parser::parse(text, definition, options)?.unwrap_or(Kind::Nothing.into()) })
+        Ok(Query::of(parser::parse(text, definition, options)?.unwrap_or(Kind::Nothing.into())))
     }
 
     /// Returns a query for the documents that match all `queries`.
@@ -60,7 +83,11 @@ impl Query {
             1 => children.remove(0),
             _ => Kind::And { children, closeness: Closeness::default(), form: AndForm::Sealed }.into(),
         };
-        Query { root }
+        Query::of(root)
+    }
+
+    fn of(root: Node) -> Query {
+        Query { root, payload: Vec::new(), lists_terms: false }
     }
 
     /// Returns the whole words of the query, in their order.
@@ -111,6 +138,20 @@ impl Node {
     }
 }
 
+impl Kind {
+    /// Removes the sounds of all words.
+    fn remove_sounds(&mut self) {
+        match self {
+            Kind::Word { sound, .. } => *sound = None,
+            Kind::And { children, .. } | Kind::Or(children) => {
+                children.iter_mut().for_each(|it| it.kind.remove_sounds())
+            }
+            Kind::Not(child) | Kind::Optional(child) => child.kind.remove_sounds(),
+            _ => {}
+        }
+    }
+}
+
 impl From<Kind> for Node {
     fn from(kind: Kind) -> Node {
         Node { kind, weight: 1.0 }
@@ -127,6 +168,8 @@ pub(crate) enum Kind {
         fields: FieldSet,
         stems: Vec<Vec<u8>>,
         stem_fields: FieldSet,
+        /// Another term for `fields`, if one of them has PHONETIC.
+        sound: Option<Vec<u8>>,
     },
     /// Any word of a pattern.
     Words {
@@ -146,6 +189,11 @@ pub(crate) enum Kind {
     Circle {
         field: usize,
         circle: Circle,
+    },
+    Shape {
+        field: usize,
+        relation: Relation,
+        shape: Arc<Shape>,
     },
     Missing {
         field: usize,

@@ -3,7 +3,7 @@
 //! ```text
 //! operand  word | "a phrase" | prefix* | *suffix | *infix* | w'wild*card' | %fuzzy% | $parameter | ismissing(@field)
 //!          | @field:{tag | tag} | @field:[low (high] | @field:[number] | @field>=number
-//!          | @field:[longitude latitude radius unit]
+//!          | @field:[longitude latitude radius unit] | @field:[relation $shape]
 //! ```
 
 use std::collections::BTreeSet;
@@ -11,14 +11,19 @@ use std::ops::Bound;
 
 use super::lexer::{Term, Token};
 use super::parser::{Parsed, Parser};
-use super::{AndForm, Closeness, Dialect, Kind, Node, text_fields};
+use super::{AndForm, Closeness, Dialect, Expander, Kind, Node, text_fields};
 use crate::definition::{FieldKind, FieldSet};
 use crate::error::QueryError;
-use crate::geo::Circle;
 use crate::number::parse_number;
-use crate::text::{Pattern, can_be_escaped, for_each_word, to_lower_case, unescape};
+use crate::place::Circle;
+use crate::shape::{Relation, Shape};
+use crate::text::{
+    Language, Pattern, can_be_escaped, chinese_words, for_each_word, marked_sound, to_lower_case, unescape,
+};
 
 const FUZZY_DISTANCE_MAX: usize = 3;
+/// Checking a large polygon takes milliseconds.
+const SHAPES_MAX: usize = 64;
 /// The time to compare a wildcard or a fuzzy word with each term grows with its length.
 pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
@@ -102,12 +107,26 @@ impl<'a> Parser<'a> {
         Ok(match token {
             Token::Term(Term::Word(_)) if !self.options.keeps_stop_words && self.definition.is_stop_word(&word) => None,
             Token::Term(Term::Number(_)) => Some(self.exact_word(word)),
+            _ if self.stemmer.language() == Language::CHINESE && !word.is_ascii() => self.chinese_text(&word)?,
             _ => Some(self.word_with_synonyms(word)?),
         })
     }
 
+    /// Returns the AND of the words in a text without spaces.
+    fn chinese_text(&mut self, text: &[u8]) -> Parsed {
+        let mut all = None;
+        for word in chinese_words(text).into_iter().map(|place| &text[place]) {
+            self.count_operand(0)?;
+            if self.options.keeps_stop_words || !self.definition.is_stop_word(word) {
+                let word = self.word_with_synonyms(word.to_vec())?;
+                all = self.both(all, Some(word));
+            }
+        }
+        Ok(all)
+    }
+
     fn word_with_synonyms(&mut self, word: Vec<u8>) -> Result<Node, QueryError> {
-        let known = self.options.synonyms.filter(|_| !self.options.is_verbatim);
+        let known = self.options.synonyms.filter(|_| self.options.expands(Expander::Synonyms));
         let mut synonyms = BTreeSet::new();
         for synonym in known.into_iter().flat_map(|known| known.of(&word)) {
             self.count_operand(synonym.len())?;
@@ -136,21 +155,22 @@ impl<'a> Parser<'a> {
     }
 
     fn exact_word(&self, word: Vec<u8>) -> Node {
-        Kind::Word { word, fields: self.fields, stems: Vec::new(), stem_fields: 0 }.into()
+        Kind::Word { word, fields: self.fields, stems: Vec::new(), stem_fields: 0, sound: None }.into()
     }
 
-    /// A word also stands for the words with its stem, and for the stem itself.
+    /// A word also stands for the words with its stem, for the stem itself, and for the words with its sound.
     fn word_with_stems(&self, word: Vec<u8>) -> Node {
         let stem_fields = match self.fields {
-            _ if self.options.is_verbatim => 0,
+            _ if !self.options.expands(Expander::Stems) => 0,
             FieldSet::MAX => FieldSet::MAX,
             fields => fields & text_fields(self.definition, |_, options| options.stems),
         };
-        let Some(marked) = self.stemmer.marked_stem(&word).filter(|_| stem_fields != 0) else {
-            return self.exact_word(word);
-        };
-        let plain = Some(marked[1..].to_vec()).filter(|stem| *stem != word);
-        Kind::Word { word, fields: self.fields, stems: [marked].into_iter().chain(plain).collect(), stem_fields }.into()
+        let marked = (stem_fields != 0).then(|| self.stemmer.marked_stem(&word)).flatten();
+        let plain = marked.as_ref().map(|marked| marked[1..].to_vec()).filter(|stem| *stem != word);
+        let has_sound = self.fields & self.sound_fields != 0 && self.options.expands(Expander::Sounds);
+        let (stems, sound) =
+            (marked.into_iter().chain(plain).collect(), has_sound.then(|| marked_sound(&word)).flatten());
+        Kind::Word { word, fields: self.fields, stems, stem_fields, sound }.into()
     }
 
     /// Leaves out stop words, as the index does.
@@ -166,7 +186,7 @@ impl<'a> Parser<'a> {
                 .ok_or(QueryError::MissingOption { offset, option: "INDEXEMPTY" });
         }
         let (mut children, mut counted) = (Vec::new(), Ok(()));
-        for_each_word(text, &mut Vec::new(), |word| {
+        for_each_word(text, self.stemmer.language(), &mut Vec::new(), |word| {
             counted = counted.clone().and_then(|()| self.count_operand(word.len()));
             if counted.is_ok() && !self.definition.is_stop_word(word) {
                 children.push(self.exact_word(word.to_vec()));
@@ -267,6 +287,25 @@ impl<'a> Parser<'a> {
             "<" | "<=" => self.range(offset, name, Bound::Unbounded, bound),
             _ => self.range(offset, name, bound, Bound::Unbounded),
         }
+    }
+
+    /// Parses the relation and the shape after `[`.
+    pub fn shape(&mut self, offset: usize, name: &[u8], relation: Relation) -> Result<Node, QueryError> {
+        self.lexer.advance();
+        let (text_offset, text) = (self.lexer.start, self.take_text("a parameter with a shape")?);
+        self.expect(b']', "]")?;
+        let field = self.find_field(offset, name, "GEOSHAPE")?;
+        let Some((field, &FieldKind::Shape(coordinates))) = field.map(|at| (at, &self.definition.fields[at].kind))
+        else {
+            return Ok(Kind::Nothing.into());
+        };
+        self.shape_count += 1;
+        if self.shape_count > SHAPES_MAX {
+            return Err(QueryError::TooMany(SHAPES_MAX, "shapes"));
+        }
+        let invalid =
+            || QueryError::InvalidValue { offset: text_offset, value: text[..].into(), expected: Shape::EXPECTED };
+        Ok(Kind::Shape { field, relation, shape: Shape::parse(&text, coordinates).ok_or_else(invalid)?.into() }.into())
     }
 
     /// Parses the numbers after `[`.

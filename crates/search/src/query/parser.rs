@@ -14,6 +14,7 @@ use super::{AndForm, Closeness, Dialect, Kind, Node, QueryOptions, text_fields};
 use crate::definition::{Definition, FieldKind, FieldSet};
 use crate::error::QueryError;
 use crate::number::parse_number;
+use crate::shape::Relation;
 use crate::text::Stemmer;
 
 const DEPTH_MAX: usize = 128;
@@ -48,11 +49,14 @@ pub(super) struct Parser<'a> {
     pub stemmer: Stemmer,
     /// The text fields in which words count at this place of the query.
     pub fields: FieldSet,
+    /// The text fields with PHONETIC.
+    pub sound_fields: FieldSet,
     depth: usize,
     operand_count: usize,
     operand_bytes: usize,
     /// How many fields the query has named so far.
     pub field_count: usize,
+    pub shape_count: usize,
 }
 
 pub(super) fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Parsed {
@@ -64,10 +68,12 @@ pub(super) fn parse(text: &[u8], definition: &Definition, options: &QueryOptions
         parameters: options.parameters.iter().map(|[name, value]| (*name, *value)).collect(),
         stemmer: Stemmer::new(options.language.unwrap_or(definition.language)),
         fields: if named == 0 || !definition.tells_fields_apart { FieldSet::MAX } else { named },
+        sound_fields: text_fields(definition, |_, options| options.has_sounds),
         depth: 0,
         operand_count: 0,
         operand_bytes: 0,
         field_count: 0,
+        shape_count: 0,
     };
     let root = if parser.lexer.token == Token::End { None } else { parser.whole()? };
     if parser.lexer.token == Token::End { Ok(root) } else { Err(parser.unexpected("a word or an operator")) }
@@ -201,7 +207,13 @@ impl Parser<'_> {
         if names.len() == 1 && self.skip(b'{') {
             return self.tags(offset, name).map(Some);
         } else if names.len() == 1 && self.skip(b'[') {
-            return self.range_or_circle(offset, name).map(Some);
+            return match self.lexer.token {
+                Token::Term(Term::Word(word)) if let Some(relation) = Relation::parse(word) => {
+                    self.shape(offset, name, relation)
+                }
+                _ => self.range_or_circle(offset, name),
+            }
+            .map(Some);
         }
         let mut fields = 0;
         for name in names {
@@ -268,7 +280,15 @@ impl Parser<'_> {
                     b"false" | b"0" => closeness.is_in_order = self.options.is_in_order,
                     _ => return Err(invalid(&value, "true or false")),
                 },
-                _ => return Err(invalid(name, "the attribute $weight, $slop or $inorder")),
+                b"phonetic" => match &value.to_ascii_lowercase()[..] {
+                    b"true" | b"1" if self.sound_fields == 0 => {
+                        return Err(QueryError::MissingOption { offset, option: "PHONETIC" });
+                    }
+                    b"true" | b"1" => {}
+                    b"false" | b"0" => node.kind.remove_sounds(),
+                    _ => return Err(invalid(&value, "true or false")),
+                },
+                _ => return Err(invalid(name, "the attribute $weight, $slop, $inorder or $phonetic")),
             }
             if self.lexer.token != Token::Sign(b'}') {
                 self.expect(b';', "a semicolon or }")?;

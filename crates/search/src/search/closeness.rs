@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::plan::{Step, StepKind};
 use super::select::Selector;
 use super::set::Set;
+use super::terms::for_each_posting;
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::Closeness;
@@ -24,9 +25,9 @@ struct Occurrence {
 }
 
 /// Removes the documents in which the words of the children are too far apart. Each document matches all children.
-pub fn retain_close(
-    selector: Selector<'_, '_>,
-    children: &[Step<'_>],
+pub fn retain_close<'s>(
+    selector: Selector<'_, 's>,
+    children: &[Step<'s>],
     closeness: Closeness,
     found: &mut Set,
 ) -> Result<(), QueryError> {
@@ -62,9 +63,9 @@ pub fn retain_close(
 
 /// Divides each score by the distance between the words of `root`, as the old scorers of Redis do. This distance is the
 /// length of a vector with the smallest gap between each child and the next one, rounded down.
-pub fn divide_by_distance(
-    selector: Selector<'_, '_>,
-    root: &Step<'_>,
+pub fn divide_by_distance<'s>(
+    selector: Selector<'_, 's>,
+    root: &Step<'s>,
     documents: &[u32],
     scores: &mut [f64],
 ) -> Result<(), QueryError> {
@@ -96,49 +97,20 @@ pub fn divide_by_distance(
 }
 
 /// Appends the words of `step` in documents that match it. Fails if `out` gets longer than `room`.
-fn add_occurrences(
-    selector: Selector<'_, '_>,
-    step: &Step<'_>,
+fn add_occurrences<'s>(
+    selector: Selector<'_, 's>,
+    step: &Step<'s>,
     documents: &[u32],
     out: &mut Vec<Occurrence>,
     room: usize,
 ) -> Result<(), QueryError> {
-    let children = match &step.kind {
-        StepKind::Terms(terms) => {
-            for list in terms.lists(selector.index) {
-                selector.context.meter.spend(list.postings.len())?;
-                let is_in_fields = selector.field_test(terms, list);
-                list.postings.for_each_of(documents, |index, posting| {
-                    if is_in_fields(posting.field_set()) && out.len() <= room {
-                        out.extend(
-                            posting
-                                .decode()
-                                .positions()
-                                .map(|position| Occurrence { document: documents[index], position }),
-                        );
-                    }
-                });
-            }
-            return if out.len() > room {
-                Err(QueryError::TooMany(POSITIONS_MAX, "positions of words to compare"))
-            } else {
-                Ok(())
-            };
+    for_each_posting(selector, step, documents, &mut |posting, _, _| {
+        if out.len() <= room {
+            let posting = posting.decode();
+            out.extend(posting.positions().map(|position| Occurrence { document: posting.document, position }));
         }
-        StepKind::And(children, _) => {
-            return children.iter().try_for_each(|child| add_occurrences(selector, child, documents, out, room));
-        }
-        StepKind::Or(children) => children,
-        StepKind::Optional(child) => std::slice::from_ref(&**child),
-        StepKind::All
-        | StepKind::Range { .. }
-        | StepKind::Circle { .. }
-        | StepKind::Missing { .. }
-        | StepKind::Not(_) => return Ok(()),
-    };
-    children
-        .iter()
-        .try_for_each(|child| add_occurrences(selector, child, &selector.select_of(child, documents)?, out, room))
+    })?;
+    if out.len() > room { Err(QueryError::TooMany(POSITIONS_MAX, "positions of words to compare")) } else { Ok(()) }
 }
 
 /// Returns true if each list has a position after that of the list before, with at most `slop` other words in all.

@@ -8,15 +8,17 @@ use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::{PATTERN_BYTES_MAX, Word};
 use crate::segment::{Inverted, Segment};
-use crate::text::{Pattern, STEM_MARK};
+use crate::text::Pattern;
 
-pub(super) struct SegmentMatches<'s> {
+pub(crate) struct SegmentMatches<'s> {
     pub segment: &'s Segment,
     pub inverted: &'s Inverted,
     /// In ascending order.
     pub documents: Vec<u32>,
     /// Empty if the search has no scorer.
     pub scores: Vec<f64>,
+    /// The documents with their terms, if the query asks for them.
+    pub terms: Vec<(u32, &'s [u8])>,
 }
 
 pub struct Matches<'s>(pub(super) Vec<SegmentMatches<'s>>);
@@ -30,6 +32,11 @@ pub struct Match<'s> {
 }
 
 impl<'s> SegmentMatches<'s> {
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = Match<'s>> {
+        (0..).map_while(|index| self.get(index))
+    }
+
     #[inline]
     fn get(&self, index: usize) -> Option<Match<'s>> {
         let (document, score) = (*self.documents.get(index)?, self.scores.get(index).copied().unwrap_or(0.0));
@@ -45,7 +52,11 @@ impl<'s> Matches<'s> {
     /// Iterates in any order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Match<'s>> {
-        self.0.iter().flat_map(|part| (0..).map_while(|index| part.get(index)))
+        self.0.iter().flat_map(SegmentMatches::iter)
+    }
+
+    pub(crate) fn parts(&self) -> &[SegmentMatches<'s>] {
+        &self.0
     }
 
     /// Iterates with the oldest first.
@@ -57,6 +68,14 @@ impl<'s> Matches<'s> {
             heads.extend(head(part, index + 1));
             self.0[part].get(index)
         })
+    }
+
+    /// Returns the different terms of the query that a match has. The query must have `lists_terms`.
+    pub(crate) fn terms(&self, found: Match<'s>) -> BTreeSet<&'s [u8]> {
+        let part =
+            self.0.iter().find(|part| std::ptr::eq(part.segment, found.segment)).expect("it is one of the matches");
+        let later = &part.terms[part.terms.partition_point(|(document, _)| *document < found.document)..];
+        later.iter().take_while(|(document, _)| *document == found.document).map(|(_, term)| *term).collect()
     }
 
     /// Returns the different tags that the matches have in a field.
@@ -87,7 +106,7 @@ impl<'s> Matches<'s> {
         let (meter, pattern, mut found) =
             (Meter::new(must_stop), Pattern::fuzzy(&word.text, distance), BTreeMap::new());
         for SegmentMatches { inverted, documents, .. } in &self.0 {
-            for index in inverted.words.with_prefix(&[STEM_MARK]).end..inverted.words.len() {
+            for index in inverted.words.first_word()..inverted.words.len() {
                 if pattern.matches(inverted.words.term(index), &meter)? {
                     meter.spend(inverted.words.postings(index).len())?;
                     inverted.words.postings(index).for_each_of(documents, |_, posting| {
@@ -115,7 +134,12 @@ impl<'s> Match<'s> {
     /// Returns the id and the slot.
     #[inline]
     pub(crate) fn age(self) -> (u64, u16) {
-        (self.segment.id(self.document), self.segment.slot(self.document))
+        Match::age_of(self.segment, self.document)
+    }
+
+    #[inline]
+    pub(crate) fn age_of(segment: &Segment, document: u32) -> (u64, u16) {
+        (segment.id(document), segment.slot(document))
     }
 
     /// Returns the first value of a numeric field.

@@ -2,19 +2,23 @@
 
 mod best;
 mod closeness;
+mod documents;
 mod matches;
 mod order;
 mod plan;
 mod score;
 mod select;
 mod set;
+mod terms;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use self::best::Best;
-use self::matches::SegmentMatches;
+pub(crate) use self::best::Best;
+use self::documents::Documents;
+pub(crate) use self::matches::SegmentMatches;
 pub use self::matches::{Match, Matches};
-use self::order::{Candidate, compare, first_by_field};
+use self::order::{Candidate, compare, first_by_field, shortest};
 pub use self::order::{Order, SortValue};
 use self::plan::{Planner, Step};
 use self::score::Formula;
@@ -27,6 +31,9 @@ use crate::meter::Meter;
 use crate::query::Query;
 use crate::row::Row;
 use crate::segment::Inverted;
+
+/// While all matches are listed, the meter gets this many at a time.
+const LISTED_PER_CHECK: usize = 4096;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Scorer {
@@ -47,9 +54,17 @@ pub enum Scorer {
     OldBm25,
     /// The sum of the frequencies. A union counts only its best part.
     DisMax,
+    /// 1 divided by one more than the number of bits in which the payloads of the document and the query differ. 0 if
+    /// they have different lengths.
+    Hamming,
 }
 
 impl Scorer {
+    /// Returns false if the score does not depend on the words and filters of the query.
+    fn uses_query(self) -> bool {
+        !matches!(self, Scorer::Document | Scorer::Hamming)
+    }
+
     /// Returns true for the scorers of Redis Stack. They also give a score for a numeric filter.
     fn is_old(self) -> bool {
         matches!(self, Scorer::TfIdf | Scorer::TfIdfByLength | Scorer::OldBm25 | Scorer::DisMax)
@@ -96,6 +111,8 @@ pub struct Hits<'s> {
     /// The number of all matches.
     pub total: usize,
     pub hits: Vec<Hit<'s>>,
+    /// False if the search was stopped. Then the total and the hits cover only some documents.
+    pub is_complete: bool,
 }
 
 struct SegmentView<'s> {
@@ -110,15 +127,20 @@ struct Context<'c, 's> {
 
 impl<'s> Context<'_, 's> {
     fn plan(&self, query: &Query, scorer: Option<Scorer>) -> Result<Step<'s>, QueryError> {
-        Planner::new(self, scorer.is_some_and(|scorer| scorer != Scorer::Document)).plan(&query.root)
+        Planner::new(self, scorer.is_some_and(Scorer::uses_query)).plan_root(&query.root)
     }
 
     /// Returns `None` if each score is 0.
-    fn scoring<'p>(&self, root: &'p Step<'s>, scorer: Option<Scorer>) -> Option<Scoring<'p, 's>> {
-        let scorer = scorer.filter(|scorer| *scorer == Scorer::Document || scorer.is_old() || root.has_scores())?;
+    fn scoring<'p>(&self, query: &'p Query, root: &'p Step<'s>, scorer: Option<Scorer>) -> Option<Scoring<'p, 's>> {
+        let scorer = scorer.filter(|scorer| !scorer.uses_query() || scorer.is_old() || root.has_scores())?;
         let document_count = self.segments.iter().map(|view| view.part.live_count()).sum();
         let total_length = self.segments.iter().map(|view| view.part.live_length(view.inverted)).sum();
-        Some(Scoring { root, formula: Formula::new(scorer, document_count, total_length), scorer })
+        Some(Scoring {
+            root,
+            payload: &query.payload,
+            formula: Formula::new(scorer, document_count, total_length),
+            scorer,
+        })
     }
 
     /// Returns the matches in one segment that are not removed, and that pass the filter.
@@ -135,6 +157,7 @@ impl<'s> Context<'_, 's> {
 /// A query that can score documents.
 struct Scoring<'p, 's> {
     root: &'p Step<'s>,
+    payload: &'p [u8],
     formula: Formula,
     scorer: Scorer,
 }
@@ -142,9 +165,9 @@ struct Scoring<'p, 's> {
 impl Scoring<'_, '_> {
     /// The documents must ascend and match.
     fn scores(&self, selector: Selector<'_, '_>, documents: &[u32]) -> Result<Vec<f64>, QueryError> {
-        let mut scores = vec![if self.scorer == Scorer::Document { 1.0 } else { 0.0 }; documents.len()];
-        if self.scorer != Scorer::Document {
-            self.formula.add(selector, self.root, 1.0, documents, &mut scores)?;
+        let mut scores = vec![if self.scorer.uses_query() { 0.0 } else { 1.0 }; documents.len()];
+        if self.scorer.uses_query() {
+            self.formula.add(selector, self.root, 1.0, &Documents::new(documents), &mut scores)?;
         }
         if self.scorer.is_old() && self.scorer != Scorer::DisMax {
             closeness::divide_by_distance(selector, self.root, documents, &mut scores)?;
@@ -156,12 +179,25 @@ impl Scoring<'_, '_> {
                 Scorer::TfIdf => *score * own / inverted.top_frequency(document).max(1) as f64,
                 Scorer::TfIdfByLength => *score * own / inverted.length(document).max(1) as f64,
                 Scorer::DisMax => *score,
+                Scorer::Hamming => {
+                    score::hamming(self.payload, inverted.payloads.value(inverted.payloads.rank(document)))
+                }
                 _ => *score * own,
             };
             // Huge weights can give infinity times 0. Adding 0 turns -0 into 0.
             *score = if score.is_nan() { 0.0 } else { *score + 0.0 };
         }
         Ok(scores)
+    }
+
+    /// Returns matches in ascending order. The `count` ones with the highest scores are among them.
+    fn candidates<'m>(&self, view: &SegmentView<'_>, matches: &'m Set, count: usize) -> Cow<'m, [u32]> {
+        let is_bm25 = matches!(self.scorer, Scorer::Bm25 | Scorer::Normalized | Scorer::Tangent(_));
+        if is_bm25 && self.root.prefers_short_documents() && view.part.segment.has_one_positive_score() {
+            shortest(view.inverted, matches, count).into()
+        } else {
+            matches.list()
+        }
     }
 
     fn add_scores(&self, context: &Context<'_, '_>, candidates: &mut [Candidate<'_>]) -> Result<(), QueryError> {
@@ -206,13 +242,26 @@ impl Snapshot {
     pub fn matches(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Matches<'_>, QueryError> {
         let context = self.context(options.must_stop)?;
         let root = context.plan(query, options.scorer)?;
-        let (scoring, mut all) = (context.scoring(&root, options.scorer), Vec::new());
+        let (scoring, mut all) = (context.scoring(query, &root, options.scorer), Vec::new());
         for (index, view) in context.segments.iter().enumerate() {
-            let documents = context.live_matches(index, &root, options.filter)?.list().into_owned();
+            let matches = context.live_matches(index, &root, options.filter)?;
+            let (mut documents, mut outcome) = (Vec::with_capacity(matches.count()), Ok(()));
+            matches.all(|document| {
+                documents.push(document);
+                if documents.len() % LISTED_PER_CHECK == 0 {
+                    outcome = context.meter.spend(LISTED_PER_CHECK);
+                }
+                outcome.is_ok()
+            });
+            outcome?;
             let scores =
                 scoring.as_ref().map(|scoring| scoring.scores(Selector { context: &context, index }, &documents));
             let scores = scores.transpose()?.unwrap_or_default();
-            all.push(SegmentMatches { segment: &view.part.segment, inverted: view.inverted, documents, scores });
+            let terms = query
+                .lists_terms
+                .then(|| terms::of_documents(Selector { context: &context, index }, &root, &documents));
+            let terms = terms.transpose()?.unwrap_or_default();
+            all.push(SegmentMatches { segment: &view.part.segment, inverted: view.inverted, documents, scores, terms });
         }
         if let Some(Scoring { scorer, .. }) = scoring {
             let highest = all.iter().flat_map(|part| &part.scores).fold(0.0, |highest, score| score.max(highest));
@@ -223,26 +272,27 @@ impl Snapshot {
 
     /// The query must have been parsed with the definition of the index.
     pub fn search(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
+        Some(self.search_until_stopped(query, options)?).filter(|found| found.is_complete).ok_or(QueryError::Stopped)
+    }
+
+    /// Like [`Snapshot::search`]. If it is stopped, it can return the hits that it has found so far.
+    pub fn search_until_stopped(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
         let (context, scorer) = (self.context(options.must_stop)?, options.scorer.filter(|_| options.count > 0));
         let root = context.plan(query, scorer)?;
-        let scoring = context.scoring(&root, scorer);
+        let scoring = context.scoring(query, &root, scorer);
         let scores_all =
             scoring.as_ref().filter(|scoring| options.order == Order::Score || scoring.scorer == Scorer::Normalized);
         let mut best = Best::new(options.count.max(1), |one: &Candidate<'_>, other: &Candidate<'_>| {
             compare(options.order, one, other)
         });
         let (mut total, mut highest) = (0, 0.0_f64);
-        for (index, view) in context.segments.iter().enumerate() {
+        let outcome = context.segments.iter().enumerate().try_for_each(|(index, view)| {
             let (selector, segment) = (Selector { context: &context, index }, &view.part.segment);
             let matches = context.live_matches(index, &root, options.filter)?;
-            total += matches.count();
-            if options.count == 0 {
-                continue;
-            }
             let candidate =
                 |document, score, value| Candidate { score, value, id: segment.id(document), segment: index, document };
             if let Some(scoring) = scores_all {
-                let documents = matches.list();
+                let documents = scoring.candidates(view, &matches, options.count);
                 for (score, document) in scoring.scores(selector, &documents)?.into_iter().zip(&*documents) {
                     highest = highest.max(score);
                     if options.order == Order::Score && best.bound().is_none_or(|bound| score >= bound.score) {
@@ -250,22 +300,24 @@ impl Snapshot {
                     }
                 }
             }
-            if let Order::Field { field, is_descending } = options.order {
-                let first = first_by_field(
-                    &self.definition.fields[field].kind,
-                    &view.inverted.fields[field],
-                    &matches,
-                    is_descending,
-                    options.count,
-                );
-                first.into_iter().for_each(|(document, value)| best.offer(candidate(document, 0.0, value)));
-            } else if options.order == Order::Age || scoring.is_none() {
-                matches
-                    .first(options.count)
-                    .iter()
-                    .for_each(|document| best.offer(candidate(*document, 0.0, SortValue::Missing)));
+            total += matches.count();
+            match options.order {
+                _ if options.count == 0 => {}
+                Order::Field { field, is_descending } => {
+                    let (kind, data) = (&self.definition.fields[field].kind, &view.inverted.fields[field]);
+                    let first = first_by_field(kind, data, &matches, is_descending, options.count);
+                    first.into_iter().for_each(|(document, value)| best.offer(candidate(document, 0.0, value)));
+                }
+                Order::Score if scoring.is_some() => {}
+                Order::Score | Order::Age => {
+                    let first = matches.first(options.count);
+                    first.iter().for_each(|document| best.offer(candidate(*document, 0.0, SortValue::Missing)));
+                }
             }
-        }
+            Ok(())
+        });
+        let is_complete = outcome != Err(QueryError::Stopped);
+        outcome.or_else(|error| if is_complete { Err(error) } else { Ok(()) })?;
         let mut candidates = best.finish();
         if let Some(scoring) = scoring.as_ref().filter(|_| options.order != Order::Score) {
             scoring.add_scores(&context, &mut candidates)?;
@@ -277,6 +329,6 @@ impl Snapshot {
             score: scorer.map_or(score, |scorer| scorer.scale(score, highest)),
             sort_value: value,
         };
-        Ok(Hits { total, hits: candidates.into_iter().map(hit).collect() })
+        Ok(Hits { total, hits: candidates.into_iter().map(hit).collect(), is_complete })
     }
 }

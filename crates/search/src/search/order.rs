@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use super::best::Best;
 use super::set::Set;
 use crate::definition::FieldKind;
-use crate::segment::FieldData;
+use crate::segment::{FieldData, Inverted};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
@@ -92,4 +92,18 @@ fn first_by_rank(
         best.offer((u64::from((rank(document) as u32).wrapping_sub(shift)) << 32 | u64::from(document)) ^ flip)
     });
     best.finish().into_iter().map(move |key| (key ^ flip) as u32)
+}
+
+/// Returns the `count` matches with the fewest words, in ascending order. Among equal ones, the older ones count.
+pub fn shortest(inverted: &Inverted, matches: &Set, count: usize) -> Vec<u32> {
+    let (mut best, length_min, mut missing) = (Best::new(count, <(u64, u32)>::cmp), inverted.length_min(), count);
+    matches.all(|document| {
+        let length = inverted.length(document);
+        best.offer((length, document));
+        missing -= usize::from(length == length_min);
+        missing > 0
+    });
+    let mut documents: Vec<u32> = best.finish().into_iter().map(|(_, document)| document).collect();
+    documents.sort_unstable();
+    documents
 }

@@ -2,19 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::Context;
 use crate::definition::FieldSet;
 use crate::error::QueryError;
-use crate::geo::Circle;
+use crate::place::Circle;
 use crate::query::{Closeness, Kind, Node};
 use crate::segment::{Postings, Terms};
-use crate::text::{Pattern, STEM_MARK};
+use crate::shape::{Relation, Shape};
+use crate::text::Pattern;
 
 /// Limit for the terms of a query, with stems and the words of patterns.
 const TERMS_MAX: usize = 400_000;
-/// Limit for the lists of all terms in all segments. Each needs 40 bytes.
+/// Limit for the lists of all terms in all segments. Each needs 56 bytes.
 const LISTS_MAX: usize = 4 << 20;
+/// Limit for ANDs with a slop or an order inside each other, with a union between them. Each such level doubles the work.
+const CLOSE_LEVELS_MAX: usize = 8;
 
 pub struct Step<'s> {
     pub kind: StepKind<'s>,
@@ -26,6 +30,7 @@ pub enum StepKind<'s> {
     Terms(TermsStep<'s>),
     Range { field: usize, low: Bound<f64>, high: Bound<f64> },
     Circle { field: usize, circle: Circle },
+    Shape { field: usize, relation: Relation, shape: Arc<Shape> },
     Missing { field: usize },
     And(Vec<Step<'s>>, Closeness),
     Or(Vec<Step<'s>>),
@@ -41,6 +46,8 @@ pub struct TermsStep<'s> {
     lists: Vec<List<'s>>,
     /// True for the terms of one pattern. Only the best one counts for the score.
     pub is_expansion: bool,
+    /// True for whole tags.
+    has_tags: bool,
 }
 
 pub struct Term {
@@ -56,6 +63,7 @@ pub struct List<'s> {
     segment: usize,
     /// An index into [`TermsStep::terms`].
     pub term: usize,
+    pub text: &'s [u8],
     pub postings: Postings<'s>,
 }
 
@@ -67,13 +75,45 @@ impl<'s> TermsStep<'s> {
 }
 
 impl Step<'_> {
+    /// Returns how many ANDs that compare positions are inside each other, with a union between them.
+    fn close_levels(&self, is_in_union: bool) -> usize {
+        let deepest = |children: &[Step<'_>], is_in_union| children.iter().map(|it| it.close_levels(is_in_union)).max();
+        match &self.kind {
+            StepKind::And(children, closeness) if *closeness != Closeness::default() => {
+                usize::from(is_in_union) + deepest(children, false).unwrap_or(0)
+            }
+            StepKind::And(children, _) => deepest(children, is_in_union).unwrap_or(0),
+            StepKind::Or(children) => deepest(children, true).unwrap_or(0),
+            StepKind::Optional(child) | StepKind::Not(child) => child.close_levels(true),
+            _ => 0,
+        }
+    }
+
+    /// Returns true if the BM25 score of a match depends only on its length. Then a shorter match has a higher score.
+    /// This holds for single tags, because each match has them exactly once.
+    pub fn prefers_short_documents(&self) -> bool {
+        self.weight == 1.0
+            && match &self.kind {
+                StepKind::All => true,
+                StepKind::Terms(terms) => terms.has_tags && terms.terms.len() == 1,
+                StepKind::And(children, _) => {
+                    children.iter().all(|it| !it.has_scores() || it.prefers_short_documents())
+                }
+                _ => false,
+            }
+    }
+
     /// Returns false if each document gets the score 0.
     pub fn has_scores(&self) -> bool {
         match &self.kind {
             StepKind::All | StepKind::Terms(_) => true,
             StepKind::And(children, _) | StepKind::Or(children) => children.iter().any(Step::has_scores),
             StepKind::Optional(child) => child.has_scores(),
-            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } | StepKind::Not(_) => false,
+            StepKind::Range { .. }
+            | StepKind::Circle { .. }
+            | StepKind::Shape { .. }
+            | StepKind::Missing { .. }
+            | StepKind::Not(_) => false,
         }
     }
 }
@@ -90,21 +130,27 @@ impl<'c, 's> Planner<'c, 's> {
         Planner { context, needs_scores, term_count: 0, list_count: 0 }
     }
 
-    pub fn plan(&mut self, node: &Node) -> Result<Step<'s>, QueryError> {
+    pub fn plan_root(&mut self, root: &Node) -> Result<Step<'s>, QueryError> {
+        let too_deep = QueryError::TooMany(CLOSE_LEVELS_MAX, "levels of unions under SLOP or INORDER");
+        Some(self.plan(root)?).filter(|step| step.close_levels(true) <= CLOSE_LEVELS_MAX).ok_or(too_deep)
+    }
+
+    fn plan(&mut self, node: &Node) -> Result<Step<'s>, QueryError> {
         let mut weight = node.weight;
         let kind = match &node.kind {
             Kind::All => StepKind::All,
             Kind::Nothing => StepKind::Or(Vec::new()),
             // As in Redis, the weight of a word does not apply to its stems.
-            Kind::Word { word, fields, stems, stem_fields } => {
+            Kind::Word { word, fields, stems, stem_fields, sound } => {
                 let mut step = TermsStep::default();
                 self.add_exact(&mut step, None, word, *fields, std::mem::replace(&mut weight, 1.0))?;
                 stems.iter().try_for_each(|stem| self.add_exact(&mut step, None, stem, *stem_fields, 1.0))?;
+                sound.iter().try_for_each(|sound| self.add_exact(&mut step, None, sound, *fields, 1.0))?;
                 self.finish(step)?
             }
             Kind::Words { pattern, fields } => self.expand(None, pattern, *fields)?,
             Kind::Tags { field, patterns } => {
-                let (mut exact, mut children) = (TermsStep::default(), Vec::new());
+                let (mut exact, mut children) = (TermsStep { has_tags: true, ..TermsStep::default() }, Vec::new());
                 for pattern in patterns {
                     match pattern {
                         Pattern::Exact(tag) => self.add_exact(&mut exact, Some(*field), tag, FieldSet::MAX, 1.0)?,
@@ -119,6 +165,7 @@ impl<'c, 's> Planner<'c, 's> {
             }
             &Kind::Range { field, low, high } => StepKind::Range { field, low, high },
             &Kind::Circle { field, circle } => StepKind::Circle { field, circle },
+            &Kind::Shape { field, relation, ref shape } => StepKind::Shape { field, relation, shape: shape.clone() },
             &Kind::Missing { field } => StepKind::Missing { field },
             Kind::And { children, closeness, .. } => StepKind::And(self.plan_all(children)?, *closeness),
             Kind::Or(children) => StepKind::Or(self.plan_all(children)?),
@@ -169,7 +216,10 @@ impl<'c, 's> Planner<'c, 's> {
         let term = self.add_term(step, fields, weight)?;
         for (segment, dictionary) in self.dictionaries(tag_field) {
             if let Some(index) = dictionary.find(text) {
-                self.add_list(step, List { segment, term, postings: dictionary.postings(index) })?;
+                self.add_list(
+                    step,
+                    List { segment, term, text: dictionary.term(index), postings: dictionary.postings(index) },
+                )?;
             }
         }
         Ok(())
@@ -186,7 +236,7 @@ impl<'c, 's> Planner<'c, 's> {
         for (segment, dictionary) in self.dictionaries(tag_field) {
             let mut candidates = dictionary.with_prefix(&prefix);
             if tag_field.is_none() {
-                candidates.start = candidates.start.max(dictionary.with_prefix(&[STEM_MARK]).end);
+                candidates.start = candidates.start.max(dictionary.first_word());
             }
             self.context.meter.spend(64)?;
             for index in candidates {
@@ -195,7 +245,7 @@ impl<'c, 's> Planner<'c, 's> {
                     let term =
                         numbers.get(text).map_or_else(|| self.add_term(&mut step, fields, 1.0), |term| Ok(*term))?;
                     numbers.insert(text, term);
-                    self.add_list(&mut step, List { segment, term, postings: dictionary.postings(index) })?;
+                    self.add_list(&mut step, List { segment, term, text, postings: dictionary.postings(index) })?;
                 }
             }
         }

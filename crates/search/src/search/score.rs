@@ -1,6 +1,7 @@
 //! Scores the matches of one segment. A term adds to the score only if its part of the query matches.
 
 use super::Scorer;
+use super::documents::Documents;
 use super::plan::{Step, StepKind, TermsStep};
 use super::select::Selector;
 use crate::error::QueryError;
@@ -14,7 +15,7 @@ const B: f64 = 0.75;
 pub struct Formula {
     scorer: Scorer,
     document_count: f64,
-    average_length: f64,
+    pub average_length: f64,
     /// `K1 * B`, divided by the average length of a document.
     length_factor: f64,
 }
@@ -27,7 +28,7 @@ impl Formula {
     }
 
     /// Returns the inverse document frequency.
-    fn rarity(self, document_count: usize) -> f64 {
+    pub fn rarity(self, document_count: usize) -> f64 {
         match self.scorer {
             Scorer::DisMax => 1.0,
             _ if self.scorer.is_old() => {
@@ -54,7 +55,7 @@ impl Formula {
         selector: Selector<'_, '_>,
         step: &Step<'_>,
         factor: f64,
-        documents: &[u32],
+        documents: &Documents<'_>,
         scores: &mut [f64],
     ) -> Result<(), QueryError> {
         selector.context.meter.spend(documents.len())?;
@@ -82,11 +83,17 @@ impl Formula {
             }
             StepKind::Or(children) => children,
             StepKind::Optional(child) => std::slice::from_ref(&**child),
-            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } if self.scorer.is_old() => {
+            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Shape { .. } | StepKind::Missing { .. }
+                if self.scorer.is_old() =>
+            {
                 scores.iter_mut().for_each(|score| *score += factor * self.saturate(1, 0));
                 return Ok(());
             }
-            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } | StepKind::Not(_) => {
+            StepKind::Range { .. }
+            | StepKind::Circle { .. }
+            | StepKind::Shape { .. }
+            | StepKind::Missing { .. }
+            | StepKind::Not(_) => {
                 return Ok(());
             }
         };
@@ -100,7 +107,7 @@ impl Formula {
             }
             let matches = selector.select_of(child, documents)?;
             let (mut added, mut index) = (vec![0.0; matches.len()], 0);
-            self.add(selector, child, factor, &matches, &mut added)?;
+            self.add(selector, child, factor, &Documents::new(&matches), &mut added)?;
             for (document, added) in matches.iter().zip(added) {
                 index += documents[index..].partition_point(|earlier| earlier < document);
                 match best.get_mut(index) {
@@ -119,20 +126,39 @@ impl Formula {
         self,
         selector: Selector<'_, '_>,
         step: &TermsStep<'_>,
-        documents: &[u32],
+        documents: &Documents<'_>,
         mut visit: impl FnMut(usize, f64),
     ) -> Result<(), QueryError> {
-        let inverted = selector.segment().inverted;
+        let (inverted, mut found) = (selector.segment().inverted, Vec::new());
         for list in step.lists(selector.index) {
             selector.context.meter.spend(list.postings.len())?;
             let (term, is_in_fields) = (&step.terms[list.term], selector.field_test(step, list));
             let factor = term.weight * self.rarity(term.document_count);
-            list.postings.for_each_of(documents, |index, posting| {
-                if is_in_fields(posting.field_set()) {
-                    visit(index, factor * self.saturate(posting.frequency(), inverted.length(documents[index])));
-                }
-            });
+            // The lengths are far apart in memory. A loop of their own lets the processor wait for many at once.
+            found.clear();
+            found.reserve(list.postings.len().min(documents.len()));
+            documents.for_each_posting(
+                list.postings,
+                #[inline(always)]
+                |index, posting| {
+                    if is_in_fields(posting.field_set()) {
+                        found.push((index as u32, posting.frequency()));
+                    }
+                },
+            );
+            for &(index, frequency) in &found {
+                visit(index as usize, factor * self.saturate(frequency, inverted.length(documents[index as usize])));
+            }
         }
         Ok(())
     }
+}
+
+/// Returns the score of [`Scorer::Hamming`].
+pub fn hamming(of_query: &[u8], of_document: Option<&[u8]>) -> f64 {
+    let Some(other) = of_document.filter(|other| other.len() == of_query.len() && !other.is_empty()) else {
+        return 0.0;
+    };
+    let distance: u64 = of_query.iter().zip(other).map(|(one, other)| u64::from((one ^ other).count_ones())).sum();
+    1.0 / (distance + 1) as f64
 }

@@ -4,6 +4,7 @@
 
 use std::ops::{Bound, Range};
 
+use super::documents::POSTINGS_PER_LOOKUP;
 use super::plan::{List, Step, StepKind, TermsStep};
 use super::set::{Set, SetBuilder};
 use super::{Context, SegmentView, closeness};
@@ -63,7 +64,7 @@ impl<'c, 's> Selector<'c, 's> {
             StepKind::Missing { field } => self.segment().inverted.fields[*field].missing().len(),
             StepKind::And(children, _) => children.iter().map(|child| self.estimate(child)).min().unwrap_or(0),
             StepKind::Or(children) => children.iter().map(|child| self.estimate(child)).sum(),
-            StepKind::All | StepKind::Not(_) | StepKind::Optional(_) => usize::MAX,
+            StepKind::All | StepKind::Shape { .. } | StepKind::Not(_) | StepKind::Optional(_) => usize::MAX,
         };
         count.min(self.size())
     }
@@ -77,6 +78,18 @@ impl<'c, 's> Selector<'c, 's> {
             StepKind::Terms(terms) => self.select_terms(terms, within)?,
             StepKind::Range { .. } => self.select_numbers(&step.kind, None::<fn(f64) -> bool>, within),
             StepKind::Circle { circle, .. } => self.select_numbers(&step.kind, Some(circle.tester()), within),
+            StepKind::Shape { field, relation, shape } => {
+                let (shapes, mut found, mut outcome) =
+                    (&self.segment().inverted.fields[*field].texts, all(), Ok(false));
+                found.retain(|document| {
+                    let Some(stored) = shapes.value(shapes.rank(document)).filter(|_| outcome.is_ok()) else {
+                        return false;
+                    };
+                    outcome = shape.is_related(stored, *relation, &self.context.meter);
+                    outcome == Ok(true)
+                });
+                outcome.map(|_| found)?
+            }
             StepKind::Missing { field } => {
                 Set::Sparse(self.segment().inverted.fields[*field].missing().collect()).intersect(within)
             }
@@ -85,7 +98,10 @@ impl<'c, 's> Selector<'c, 's> {
                 let count_max = children.iter().map(|child| self.estimate(child)).sum();
                 let mut found = SetBuilder::new(count_max, self.size());
                 for child in children {
-                    found.unite(&self.select(child, within)?);
+                    match &child.kind {
+                        StepKind::Terms(terms) if within.is_none() => self.add_terms(terms, None, &mut found)?,
+                        _ => found.unite(&self.select(child, within)?),
+                    }
                 }
                 found.finish()
             }
@@ -99,10 +115,29 @@ impl<'c, 's> Selector<'c, 's> {
 
     fn select_terms(self, step: &TermsStep<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
         let lists = step.lists(self.index);
-        let candidates = if let Some(Set::Sparse(documents)) = within { Some(documents) } else { None };
+        let posting_count: usize = lists.iter().map(|list| list.postings.len()).sum();
+        let candidates = match within {
+            Some(Set::Sparse(documents))
+                if documents.len() * POSTINGS_PER_LOOKUP < posting_count + self.size() / 64 =>
+            {
+                Some(documents)
+            }
+            _ => None,
+        };
         let count_max = lists.iter().map(|list| list.postings.len().min(candidates.map_or(usize::MAX, Vec::len))).sum();
         let mut found = SetBuilder::new(count_max, self.size());
-        for list in lists {
+        self.add_terms(step, candidates.map(Vec::as_slice), &mut found)?;
+        Ok(found.finish().intersect(within.filter(|_| candidates.is_none())))
+    }
+
+    /// Adds the documents that have a term. With `candidates`, looks only for these.
+    fn add_terms(
+        self,
+        step: &TermsStep<'_>,
+        candidates: Option<&[u32]>,
+        found: &mut SetBuilder,
+    ) -> Result<(), QueryError> {
+        for list in step.lists(self.index) {
             self.context.meter.spend(list.postings.len())?;
             let is_in_fields = self.field_test(step, list);
             match candidates {
@@ -121,7 +156,7 @@ impl<'c, 's> Selector<'c, 's> {
                 }),
             }
         }
-        Ok(found.finish().intersect(within.filter(|_| candidates.is_none())))
+        Ok(())
     }
 
     /// A value within the ranks of the step must also pass `test`.

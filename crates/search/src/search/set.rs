@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 
 use crate::bitmap::Bitmap;
+use crate::segment::gallop;
 
 /// If a set has less than `1 / SPARSE_DIVISOR` of the documents of a segment, a list is smaller than a bitmap.
 const SPARSE_DIVISOR: usize = 32;
+/// With less than `1 / UNSORTED_DIVISOR` of the documents, it is faster to sort a list than to read a bitmap.
+const UNSORTED_DIVISOR: usize = 256;
 
 #[derive(Clone)]
 pub enum Set {
@@ -20,7 +23,7 @@ pub struct SetBuilder(Set);
 impl SetBuilder {
     /// `count_max` is an upper bound for the number of insertions. `size` is the number of documents in the segment.
     pub fn new(count_max: usize, size: usize) -> SetBuilder {
-        SetBuilder(if count_max <= size / SPARSE_DIVISOR {
+        SetBuilder(if count_max <= size / UNSORTED_DIVISOR {
             Set::Sparse(Vec::with_capacity(count_max))
         } else {
             Set::Dense(Bitmap::empty(size))
@@ -85,6 +88,15 @@ impl Set {
         }
     }
 
+    /// Visits the documents in ascending order, until `goes_on` returns false.
+    #[inline]
+    pub fn all(&self, goes_on: impl FnMut(u32) -> bool) -> bool {
+        match self {
+            Set::Sparse(documents) => documents.iter().copied().all(goes_on),
+            Set::Dense(bitmap) => bitmap.iter().all(goes_on),
+        }
+    }
+
     /// Returns the first `count` documents.
     pub fn first(&self, count: usize) -> Cow<'_, [u32]> {
         match self {
@@ -94,7 +106,8 @@ impl Set {
     }
 
     pub fn list(&self) -> Cow<'_, [u32]> {
-        self.first(usize::MAX)
+        let Set::Dense(bitmap) = self else { return self.first(usize::MAX) };
+        bitmap.list().into()
     }
 
     /// Visits the documents in ascending order.
@@ -111,6 +124,13 @@ impl Set {
             (_, None) => {}
             (Set::Dense(bitmap), Some(Set::Dense(other))) => bitmap.intersect(other),
             (Set::Dense(_), Some(sparse)) => return sparse.clone().intersect(Some(&self)),
+            (Set::Sparse(documents), Some(Set::Sparse(other))) => {
+                let mut rest = &other[..];
+                documents.retain(|document| {
+                    rest = &rest[gallop(0..rest.len(), |at| rest[at] < *document)..];
+                    rest.first() == Some(document)
+                });
+            }
             (Set::Sparse(_), Some(other)) => self.retain(|document| other.contains(document)),
         }
         self
@@ -136,7 +156,7 @@ impl Set {
     /// Converts a bitmap with few documents to a list. `size` is the number of documents in the segment.
     pub fn compact(self, size: usize) -> Set {
         match &self {
-            Set::Dense(bitmap) if bitmap.count() <= size / SPARSE_DIVISOR => Set::Sparse(bitmap.iter().collect()),
+            Set::Dense(bitmap) if bitmap.count() <= size / SPARSE_DIVISOR => Set::Sparse(self.list().into_owned()),
             _ => self,
         }
     }

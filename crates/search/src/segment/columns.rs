@@ -150,7 +150,7 @@ impl Texts {
         Some(self.values.get(rank.checked_sub(1)?))
     }
 
-    pub fn values(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn values(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         (0..self.values.len()).map(|index| self.values.get(index))
     }
 

@@ -15,6 +15,7 @@ const ARRAY_POSITION_GAP: u32 = 100;
 pub fn invert(definition: &Definition, rows: &StringsBuilder, seed: u64) -> Inverted {
     let mut words = WordsBuilder::new(definition, seed);
     let mut fields: Vec<_> = definition.fields.iter().map(|field| FieldBuilder::new(field, seed)).collect();
+    let mut payloads = TextsBuilder::default();
     for document in 0..rows.len() as u32 {
         let (language, mut reader) = RowReader::new(rows.get(document as usize));
         words.begin_document(language);
@@ -29,11 +30,32 @@ pub fn invert(definition: &Definition, rows: &StringsBuilder, seed: u64) -> Inve
                 words.add(values, options, builder.field.indexes_empty);
             }
         }
+        if definition.hash_payload_field().is_some() {
+            payloads.push(reader.take_field().and_then(|mut values| values.next()));
+        }
     }
     let (total_length, lengths) = (words.lengths.iter().sum(), Integers::new(&words.lengths));
     let (words, field_sets, top_frequencies) = words.finish();
     let fields = fields.into_iter().map(|builder| builder.finish(rows.len())).collect();
-    Inverted { words, field_sets, lengths, total_length, top_frequencies, fields }
+    Inverted { words, field_sets, lengths, total_length, top_frequencies, fields, payloads: payloads.finish() }
+}
+
+/// Collects one text or none for each document.
+#[derive(Default)]
+struct TextsBuilder {
+    texts: StringsBuilder,
+    choices: Vec<u32>,
+}
+
+impl TextsBuilder {
+    fn push(&mut self, text: Option<&[u8]>) {
+        text.inspect(|text| self.texts.push(text));
+        self.choices.push(if text.is_some() { self.texts.len() as u32 } else { 0 });
+    }
+
+    fn finish(self) -> Texts {
+        Texts::new(&(0..self.texts.len()).map(|index| self.texts.get(index)).collect::<Vec<_>>(), self.choices)
+    }
 }
 
 struct FieldBuilder<'a> {
@@ -42,8 +64,7 @@ struct FieldBuilder<'a> {
     /// The number of a tag, and a document.
     tag_uses: Vec<(u32, u32)>,
     numbers: Vec<NumberEntry>,
-    texts: StringsBuilder,
-    text_choices: Vec<u32>,
+    texts: TextsBuilder,
     missing: Vec<u32>,
     buffer: Vec<u8>,
 }
@@ -55,8 +76,7 @@ impl<'a> FieldBuilder<'a> {
             tags: Interner::new(seed),
             tag_uses: Vec::new(),
             numbers: Vec::new(),
-            texts: StringsBuilder::default(),
-            text_choices: Vec::new(),
+            texts: TextsBuilder::default(),
             missing: Vec::new(),
             buffer: Vec::new(),
         }
@@ -68,6 +88,7 @@ impl<'a> FieldBuilder<'a> {
                 let entry = |(index, value)| NumberEntry { value: row::number(value), document, is_first: index == 0 };
                 return self.numbers.extend(values.enumerate().map(entry));
             }
+            FieldKind::Shape(_) => return self.texts.push(values.clone().next()),
             FieldKind::Tag(options) if self.field.is_indexed => {
                 for tag in values.clone().flat_map(|value| text::split_tags(value, options.separator)) {
                     if !tag.is_empty() || self.field.indexes_empty {
@@ -78,14 +99,11 @@ impl<'a> FieldBuilder<'a> {
             }
             FieldKind::Tag(_) | FieldKind::Text(_) => {}
         }
-        let first = match (self.field.sorting, values.clone().next()) {
-            (Sorting::None, _) => return,
-            (_, None) => return self.text_choices.push(0),
-            (Sorting::Normalized, Some(first)) => text::lower_case(first, &mut self.buffer),
-            (Sorting::Unchanged, Some(first)) => first,
-        };
-        self.texts.push(first);
-        self.text_choices.push(self.texts.len() as u32);
+        match (self.field.sorting, values.clone().next()) {
+            (Sorting::None, _) => {}
+            (Sorting::Normalized, Some(first)) => self.texts.push(Some(text::lower_case(first, &mut self.buffer))),
+            (_, first) => self.texts.push(first),
+        }
     }
 
     fn finish(self, document_count: usize) -> FieldData {
@@ -105,11 +123,10 @@ impl<'a> FieldBuilder<'a> {
                 tags.push(tag, &postings);
             },
         );
-        let texts: Vec<&[u8]> = (0..self.texts.len()).map(|index| self.texts.get(index)).collect();
         FieldData {
             tags: tags.finish(),
             numbers: Numbers::new(self.numbers, document_count),
-            texts: Texts::new(&texts, self.text_choices),
+            texts: self.texts.finish(),
             missing: Integers::new(&self.missing),
         }
     }
@@ -174,7 +191,7 @@ impl<'a> WordsBuilder<'a> {
             if value.is_empty() && indexes_empty {
                 self.add_word(b"", options);
             }
-            text::for_each_word(value, &mut buffer, |word| self.add_word(word, options));
+            text::for_each_word(value, self.stemmer.language(), &mut buffer, |word| self.add_word(word, options));
         }
         self.buffer = buffer;
     }
@@ -200,6 +217,10 @@ impl<'a> WordsBuilder<'a> {
         self.occurrences.push(occurrence);
         if let Some(term) = options.stems.then(|| self.stem(term, word)).flatten() {
             self.occurrences.push(Occurrence { term, frequency: options.stem_frequency(), ..occurrence });
+        }
+        if let Some(sound) = options.has_sounds.then(|| text::indexed_sound(word)).flatten() {
+            let term = self.intern(&sound);
+            self.occurrences.push(Occurrence { term, ..occurrence });
         }
     }
 

@@ -61,6 +61,7 @@ impl Segment {
             fields: (0..sources[0].inverted.fields.len())
                 .map(|field| merge_field(&sources, field, lengths.len()))
                 .collect(),
+            payloads: merge_texts(&sources, |inverted| &inverted.payloads),
             lengths: Integers::new(&lengths),
             top_frequencies: Integers::new(&top_frequencies),
         };
@@ -70,26 +71,32 @@ impl Segment {
 
 fn merge_field(sources: &[Source<'_>], field: usize, document_count: usize) -> FieldData {
     let (mut tags, mut numbers, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut texts, mut choices) = (Vec::new(), Vec::new());
-    let has_texts = sources.iter().any(|source| source.inverted.fields[field].texts.values().next().is_some());
     for source in sources {
         let data = &source.inverted.fields[field];
         tags.push(&data.tags);
         let renumber = |entry: NumberEntry| Some(NumberEntry { document: source.renumber(entry.document)?, ..entry });
         numbers.extend(data.numbers.entries().filter_map(renumber));
         missing.extend(data.missing().filter_map(|document| source.renumber(document)));
-        if has_texts {
-            let ranks = source.kept().map(|document| data.texts.rank(document));
-            choices.extend(ranks.map(|rank| if rank == 0 { 0 } else { (texts.len() + rank) as u32 }));
-            texts.extend(data.texts.values());
-        }
     }
     FieldData {
         tags: Terms::merge(&tags, |source, posting| {
             Some(Posting { document: sources[source].renumber(posting.document)?, ..posting })
         }),
         numbers: Numbers::new(numbers, document_count),
-        texts: Texts::new(&texts, choices),
+        texts: merge_texts(sources, |inverted| &inverted.fields[field].texts),
         missing: Integers::new(&missing),
     }
+}
+
+fn merge_texts(sources: &[Source<'_>], column: impl Fn(&Inverted) -> &Texts) -> Texts {
+    if sources.iter().all(|source| column(source.inverted).values().next().is_none()) {
+        return Texts::default();
+    }
+    let (mut texts, mut choices) = (Vec::new(), Vec::new());
+    for source in sources {
+        let ranks = source.kept().map(|document| column(source.inverted).rank(document));
+        choices.extend(ranks.map(|rank| if rank == 0 { 0 } else { (texts.len() + rank) as u32 }));
+        texts.extend(column(source.inverted).values());
+    }
+    Texts::new(&texts, choices)
 }

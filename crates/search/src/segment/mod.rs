@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 pub use self::columns::{Numbers, Texts};
 use self::packed::{Integers, Strings, StringsBuilder, partition_point};
 pub use self::packed::{take_varint, write_varint};
-pub use self::postings::Postings;
+pub use self::postings::{PostingRef, Postings, gallop};
 pub use self::terms::Terms;
 use crate::definition::{Definition, FieldSet};
 use crate::row::Row;
@@ -108,7 +108,7 @@ pub struct Segment {
 
 /// The terms and columns of a segment.
 pub struct Inverted {
-    /// The words of all text fields. A stem has the prefix [`crate::text::STEM_MARK`].
+    /// The words of all text fields. Stems and sounds begin with a mark, see `text/language.rs`.
     pub words: Terms,
     /// The different sets of text fields in which a document has a word.
     pub field_sets: Box<[FieldSet]>,
@@ -119,12 +119,17 @@ pub struct Inverted {
     top_frequencies: Integers,
     /// In the order of the definition.
     pub fields: Box<[FieldData]>,
+    pub payloads: Texts,
 }
 
 impl Inverted {
     #[inline]
     pub fn length(&self, document: u32) -> u64 {
         self.lengths.get(document as usize)
+    }
+
+    pub fn length_min(&self) -> u64 {
+        self.lengths.smallest()
     }
 
     pub fn top_frequency(&self, document: u32) -> u64 {
@@ -135,8 +140,9 @@ impl Inverted {
 #[derive(Default)]
 pub struct FieldData {
     pub tags: Terms,
-    /// Numbers, or places as in `geo.rs`.
+    /// Numbers, or places as in `place.rs`.
     pub numbers: Numbers,
+    /// The values to sort by, or shapes as in `shape.rs`.
     pub texts: Texts,
     /// With INDEXMISSING, the documents that lack the field.
     missing: Integers,
@@ -194,6 +200,11 @@ impl Segment {
         f32::from_bits(self.scores.get(document as usize) as u32)
     }
 
+    /// Returns true if all documents have the same score, and it is above 0.
+    pub fn has_one_positive_score(&self) -> bool {
+        self.scores.are_equal() && self.score(0) > 0.0
+    }
+
     pub fn fingerprint(&self, document: u32) -> u64 {
         self.fingerprints[document as usize]
     }
@@ -236,6 +247,7 @@ impl Segment {
             let of_words = inverted.words.memory_bytes() + size_of_val(&*inverted.field_sets);
             of_words
                 + inverted.lengths.memory_bytes()
+                + inverted.payloads.memory_bytes()
                 + inverted.top_frequencies.memory_bytes()
                 + inverted.fields.iter().map(of_field).sum::<usize>()
         });

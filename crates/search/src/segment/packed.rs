@@ -112,6 +112,14 @@ impl Integers {
         self.len
     }
 
+    pub fn smallest(&self) -> u64 {
+        self.smallest
+    }
+
+    pub fn are_equal(&self) -> bool {
+        self.width == 0
+    }
+
     #[inline(always)]
     pub fn get(&self, index: usize) -> u64 {
         debug_assert!(index < self.len);
@@ -174,7 +182,7 @@ impl Strings {
         self.ends.len()
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |before| self.ends.get(before));
         &self.bytes[start as usize..self.ends.get(index) as usize]

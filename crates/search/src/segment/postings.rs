@@ -172,7 +172,7 @@ impl<'a> Postings<'a> {
 
 /// Like [`partition_point`], but faster if the point is near the start.
 #[inline(always)]
-fn gallop(range: std::ops::Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
+pub fn gallop(range: std::ops::Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut start, mut step) = (range.start, 1);
     while start + step <= range.end && is_before(start + step - 1) {
         (start, step) = (start + step, step * 2);

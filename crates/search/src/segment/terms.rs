@@ -9,11 +9,22 @@ use hashbrown::HashTable;
 use std::hash::BuildHasher;
 
 use super::packed::{Integers, PADDING_BYTES, Strings, StringsBuilder, partition_point};
-use super::postings::{Posting, Postings, write_list};
+use super::postings::{Posting, Postings, gallop, write_list};
+use crate::text::SOUND_MARK;
+
+const TERMS_PER_HEAD: usize = 8;
+
+/// Returns the first bytes of a term as a number. A term with a lower number sorts first.
+#[inline]
+fn head(term: &[u8]) -> u64 {
+    term.iter().chain(&[0; 8]).take(8).fold(0, |head, byte| head << 8 | u64::from(*byte))
+}
 
 #[derive(Default)]
 pub struct Terms {
     terms: Strings,
+    /// The [`head`] of every [`TERMS_PER_HEAD`]th term. With them, a lookup reads only a few terms.
+    heads: Box<[u64]>,
     starts: Integers,
     postings: Box<[u8]>,
 }
@@ -33,7 +44,11 @@ impl Terms {
     }
 
     pub fn find(&self, term: &[u8]) -> Option<usize> {
-        let index = partition_point(0..self.len(), |index| self.term(index) < term);
+        let head = head(term);
+        let before = self.heads.partition_point(|other| *other < head);
+        let after = gallop(before..self.heads.len(), |at| self.heads[at] == head);
+        let candidates = before.saturating_sub(1) * TERMS_PER_HEAD..self.len().min(after * TERMS_PER_HEAD);
+        let index = partition_point(candidates, |index| self.term(index) < term);
         (index < self.len() && self.term(index) == term).then_some(index)
     }
 
@@ -43,8 +58,13 @@ impl Terms {
         start..partition_point(start..self.len(), |index| self.term(index).starts_with(prefix))
     }
 
+    /// Returns the index of the first word that is not empty. Stems and sounds come before it.
+    pub fn first_word(&self) -> usize {
+        self.with_prefix(&[SOUND_MARK]).end
+    }
+
     pub fn memory_bytes(&self) -> usize {
-        self.terms.memory_bytes() + self.starts.memory_bytes() + self.postings.len()
+        self.terms.memory_bytes() + size_of_val(&*self.heads) + self.starts.memory_bytes() + self.postings.len()
     }
 
     /// Joins dictionaries. `renumber` gets the index of the source and a posting. It returns `None` for a removed
@@ -53,14 +73,14 @@ impl Terms {
         sources: &[&'a Terms],
         mut renumber: impl FnMut(usize, Posting<'a>) -> Option<Posting<'a>>,
     ) -> Terms {
-        let head = |source: usize, index: usize| {
+        let next = |source: usize, index: usize| {
             (index < sources[source].len()).then(|| Reverse((sources[source].term(index), source, index)))
         };
-        let mut heads: BinaryHeap<_> = (0..sources.len()).filter_map(|source| head(source, 0)).collect();
+        let mut heads: BinaryHeap<_> = (0..sources.len()).filter_map(|source| next(source, 0)).collect();
         let (mut writer, mut postings) = (TermsWriter::default(), Vec::new());
         while let Some(Reverse((term, source, index))) = heads.pop() {
             sources[source].postings(index).for_each(|posting| postings.extend(renumber(source, posting.decode())));
-            heads.extend(head(source, index + 1));
+            heads.extend(next(source, index + 1));
             if heads.peek().is_none_or(|Reverse((next, ..))| *next != term) {
                 writer.push(term, &postings);
                 postings.clear();
@@ -92,7 +112,8 @@ impl TermsWriter {
             return Terms::default();
         }
         self.postings.extend([0; PADDING_BYTES]);
-        Terms { terms: self.terms.finish(), starts: Integers::new(&self.starts), postings: self.postings.into() }
+        let heads = (0..self.terms.len()).step_by(TERMS_PER_HEAD).map(|index| head(self.terms.get(index))).collect();
+        Terms { terms: self.terms.finish(), heads, starts: Integers::new(&self.starts), postings: self.postings.into() }
     }
 }
 
@@ -139,7 +160,6 @@ impl Interner {
         let mut ends = vec![0; self.len()];
         items.iter().for_each(|item| ends[number_of(item) as usize] += 1);
         // Most comparisons need only the first bytes.
-        let head = |term: &[u8]| term.iter().chain(&[0; 8]).take(8).fold(0, |head, byte| head << 8 | u64::from(*byte));
         let mut order: Vec<(u64, u32)> =
             (0..self.len() as u32).map(|number| (head(self.term(number)), number)).collect();
         order.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| self.term(one.1).cmp(self.term(other.1))));

@@ -1,9 +1,14 @@
-//! Languages, and the stems of their words.
+//! Languages, and the stems and sounds of their words.
 
 use frostem::Algorithm;
+use rphonetic::{DoubleMetaphone, Encoder};
 
 /// The first byte of a stem in the dictionary. It keeps stems apart from words.
-pub const STEM_MARK: u8 = 0;
+const STEM_MARK: u8 = 0;
+/// The first byte of a *sound*: a code that is equal for words that sound alike.
+pub const SOUND_MARK: u8 = 1;
+/// Shorter words are indexed without a sound.
+const SOUND_BYTES_MIN: usize = 3;
 /// Shorter words are indexed without a stem. The length is in bytes.
 const STEMMED_BYTES_MIN: usize = 4;
 /// No language has longer words, and a stemmer can be slow on them.
@@ -41,28 +46,57 @@ const LANGUAGES: [(&str, Algorithm); 28] = [
     ("yiddish", Algorithm::Yiddish),
 ];
 
+/// Their numbers follow those of [`LANGUAGES`].
+const WITHOUT_STEMS: [&str; 2] = ["chinese", "tagalog"];
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Language(pub(crate) u8);
 
 impl Language {
+    pub(crate) const CHINESE: Language = Language(LANGUAGES.len() as u8);
+
+    fn names() -> impl Iterator<Item = &'static str> {
+        LANGUAGES.iter().map(|(name, _)| *name).chain(WITHOUT_STEMS)
+    }
+
     pub fn parse(name: &[u8]) -> Option<Language> {
-        let index = LANGUAGES.iter().position(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))?;
-        Some(Language(index as u8))
+        Language::names().position(|known| name.eq_ignore_ascii_case(known.as_bytes())).map(|at| Language(at as u8))
     }
 
     pub fn name(self) -> &'static str {
-        LANGUAGES[usize::from(self.0)].0
+        Language::names().nth(self.0.into()).expect("each language has a name")
+    }
+}
+
+/// Returns [`SOUND_MARK`] followed by the Double Metaphone code of the ASCII characters of a word, if they have one.
+pub fn marked_sound(word: &[u8]) -> Option<Vec<u8>> {
+    let ascii = word.iter().filter(|byte| byte.is_ascii_alphanumeric()).take(STEMMED_BYTES_MAX);
+    let code = DoubleMetaphone::default().encode(&ascii.map(|byte| char::from(*byte)).collect::<String>());
+    (!code.is_empty()).then(|| [&[SOUND_MARK], code.as_bytes()].concat())
+}
+
+pub fn indexed_sound(word: &[u8]) -> Option<Vec<u8>> {
+    (word.len() >= SOUND_BYTES_MIN).then(|| marked_sound(word))?
+}
+
+/// Returns a term for a reply. As in Redis, a stem begins with `+`, and a sound with `<`.
+pub fn shown_term(term: &[u8]) -> Vec<u8> {
+    match term {
+        [STEM_MARK, stem @ ..] => [b"+", stem].concat(),
+        [SOUND_MARK, sound @ ..] => [b"<", sound].concat(),
+        word => word.to_vec(),
     }
 }
 
 pub struct Stemmer {
     language: Language,
-    stemmer: frostem::Stemmer,
+    stemmer: Option<frostem::Stemmer>,
 }
 
 impl Stemmer {
     pub fn new(language: Language) -> Stemmer {
-        Stemmer { language, stemmer: frostem::Stemmer::new(LANGUAGES[usize::from(language.0)].1) }
+        let stemmer = LANGUAGES.get(usize::from(language.0)).map(|(_, algorithm)| frostem::Stemmer::new(*algorithm));
+        Stemmer { language, stemmer }
     }
 
     pub fn language(&self) -> Language {
@@ -70,10 +104,10 @@ impl Stemmer {
     }
 
     /// Returns [`STEM_MARK`] followed by the stem of a lower-case word. Returns `None` if the word is too long or not
-    /// UTF-8.
+    /// UTF-8, or if the language has no stems.
     pub fn marked_stem(&self, word: &[u8]) -> Option<Vec<u8>> {
         let word = str::from_utf8(word).ok().filter(|word| word.len() <= STEMMED_BYTES_MAX)?;
-        Some([&[STEM_MARK], self.stemmer.stem(word).as_bytes()].concat())
+        Some([&[STEM_MARK], self.stemmer.as_ref()?.stem(word).as_bytes()].concat())
     }
 
     /// Returns the marked stem to index, or `None` if the word is short or is its own stem. Such a stem needs no entry,

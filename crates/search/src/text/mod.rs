@@ -5,7 +5,9 @@ mod pattern;
 
 use std::ops::Range;
 
-pub use self::language::{Language, STEM_MARK, Stemmer};
+use icu_segmenter::WordSegmenter;
+
+pub use self::language::{Language, SOUND_MARK, Stemmer, indexed_sound, marked_sound, shown_term};
 pub use self::pattern::{Pattern, WildcardPart};
 
 /// Returns true if a byte ends a word, unless a backslash is before it.
@@ -18,13 +20,18 @@ fn is_separator(byte: u8) -> bool {
 
 /// Visits the words of a text, in lower case and without the backslashes of escapes.
 #[inline]
-pub fn for_each_word(text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
-    for_each_word_at(text, buffer, |word, _| visit(word));
+pub fn for_each_word(text: &[u8], language: Language, buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+    for_each_word_at(text, language, buffer, |word, _| visit(word));
 }
 
 /// Like [`for_each_word`], with the place of each word in the text.
 #[inline]
-pub fn for_each_word_at(mut text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8], Range<usize>)) {
+pub fn for_each_word_at(
+    mut text: &[u8],
+    language: Language,
+    buffer: &mut Vec<u8>,
+    mut visit: impl FnMut(&[u8], Range<usize>),
+) {
     let length = text.len();
     while !text.is_empty() {
         let (mut end, mut has_escape) = (0, false);
@@ -35,12 +42,26 @@ pub fn for_each_word_at(mut text: &[u8], buffer: &mut Vec<u8>, mut visit: impl F
         let (word, start) = (&text[..end.min(text.len())], length - text.len());
         let place = start..start + word.len();
         text = text.get(end + 1..).unwrap_or_default();
+        if language == Language::CHINESE && !word.is_ascii() {
+            for part in chinese_words(word) {
+                visit(lower_case(&word[part.clone()], buffer), start + part.start..start + part.end);
+            }
+            continue;
+        }
         let unescaped = has_escape.then(|| unescape(word, |_| true));
         let word = unescaped.as_deref().unwrap_or(word);
         if !word.is_empty() {
             visit(lower_case(word, buffer), place);
         }
     }
+}
+
+/// Returns the places of the words in a text without spaces. They come from the dictionary of the Unicode Consortium.
+pub fn chinese_words(text: &[u8]) -> Vec<Range<usize>> {
+    let mut start = 0;
+    let ends = WordSegmenter::new_dictionary(Default::default()).segment_utf8(text);
+    let is_word = |part: &Range<usize>| String::from_utf8_lossy(&text[part.clone()]).contains(char::is_alphanumeric);
+    ends.map(|end| std::mem::replace(&mut start, end)..end).filter(is_word).collect()
 }
 
 /// In a query or an expression, a backslash escapes only these bytes.

@@ -1,15 +1,22 @@
 //! Changes the definitions on all shards. `engine/search/exchange.rs` describes how they spread.
 
-use cairn_search::Definitions;
+use std::time::Duration;
+
+use cairn_search::{Definitions, Version};
 
 use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::commands::search::define::Plan;
 use crate::engine::Engine;
-use crate::engine::search::exchange::{self, Outcomes};
+use crate::engine::search::exchange::{self, Outcomes, Report};
 use crate::engine::search::shards::ShardError;
 use crate::execution::{CommandResult, redirect};
 use crate::resp::ReplyError;
+
+/// A change waits this long for the changes of other nodes.
+const WAIT_MS_MAX: u64 = 15_000;
+/// The first and the highest limit for a random pause between two attempts. The limit doubles after each attempt.
+const PAUSE_MS: [u64; 2] = [4, 200];
 
 /// `make_plan` gets the newest definitions.
 pub(in crate::commands::search) fn change_on_all_shards(
@@ -17,32 +24,63 @@ pub(in crate::commands::search) fn change_on_all_shards(
     make_plan: impl FnOnce(&Definitions) -> Result<Plan, ReplyError>,
 ) -> CommandResult {
     let _one_at_a_time = engine.indexes.shards.change_lock.lock();
-    let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
-    let reports = exchange::fetch(engine, layout.shards.keys().copied(), &catalog.indexes);
-    require_majority(&reports)?;
-    let mut newest = exchange::newest(&catalog.indexes, &reports);
-    let plan = make_plan(&newest)?;
-    if plan.changes.is_empty() {
-        return Ok(());
+    let (ballot, reports, mut newest) = collect_promises(engine)?;
+    let changes =
+        make_plan(&newest).and_then(|plan| check_and_purge(engine, &plan, &reports, &newest).map(|()| plan.changes));
+    if changes.as_ref().map_or(true, Vec::is_empty) {
+        release(engine, &reports, ballot);
+        return changes.map(drop);
     }
+    newest.merge(&Definitions::of_changes(changes?, ballot));
+    require_majority(&exchange::commit(engine, &reports, &newest, ballot))
+        .map_err(|error| ReplyError::Bytes([error.bytes(), b". The change may still reach all shards"].concat()))
+}
+
+/// Returns a ballot that has the promises of all reachable primaries, their reports, and their newest definitions.
+fn collect_promises(engine: &Engine) -> Result<(Version, Outcomes<Report>, Definitions), ReplyError> {
+    let (mut highest, mut pause_ms, end_ms) = (Version::default(), PAUSE_MS[0], clock::steady_ms() + WAIT_MS_MAX);
+    while clock::steady_ms() < end_ms {
+        let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
+        let ballot = highest.max(catalog.indexes.highest_version()).next(clock::unix_ms(), random::below(u64::MAX));
+        let reports = exchange::prepare(engine, layout.shards.keys().copied(), &catalog.indexes, ballot);
+        let (newest, promised) =
+            (exchange::newest(&catalog.indexes, &reports), reports.values().flatten().map(|it| it.promised));
+        let majority = require_majority(&reports);
+        if majority.is_ok() && promised.clone().all(|promised| promised == ballot) && newest.highest_version() < ballot
+        {
+            return Ok((ballot, reports, newest));
+        }
+        highest = promised.fold(ballot.max(newest.highest_version()), Version::max);
+        release(engine, &reports, ballot);
+        majority?;
+        std::thread::sleep(Duration::from_millis(1 + random::below(pause_ms)));
+        pause_ms = (2 * pause_ms).min(PAUSE_MS[1]);
+    }
+    Err(ReplyError::new("TRYAGAIN Other nodes are changing the indexes"))
+}
+
+/// Lets other changes begin. If this fails, they wait some seconds.
+fn release(engine: &Engine, reports: &Outcomes<Report>, ballot: Version) {
+    exchange::commit(engine, reports, &Definitions::default(), ballot);
+}
+
+/// Fails if a node cannot take the plan. Otherwise removes the keys of an index, if the plan asks for that.
+fn check_and_purge(engine: &Engine, plan: &Plan, reports: &Outcomes<Report>, newest: &Definitions) -> CommandResult {
     let mut refusals = reports.values().flatten().filter_map(|report| report.refusal.clone());
     if let Some(refusal) = refusals.next().filter(|_| plan.adds_definition()) {
         return Err(refusal);
     }
-    if let Some(name) = &plan.purged {
-        // The index stays until all its keys are gone. So after an error, the user can repeat the command.
-        exchange::update(engine, &reports, &newest).into_values().collect::<Result<(), _>>()?;
-        // In the first round, a key can move to a shard that is already done.
-        for _ in 0..2 {
-            let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", name]));
-            for (node, wait) in layout.shards.keys().map(send).collect::<Vec<_>>() {
-                wait(&|| engine.seems_failed(node))?;
-            }
+    let Some(name) = &plan.purged else { return Ok(()) };
+    // The index stays until all its keys are gone. So after an error, the user can repeat the command.
+    exchange::update(engine, reports, newest).into_values().collect::<Result<(), _>>()?;
+    // In the first round, a key can move to a shard that is already done.
+    for _ in 0..2 {
+        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", name]));
+        for (node, wait) in reports.keys().map(send).collect::<Vec<_>>() {
+            wait(&|| engine.seems_failed(node))?;
         }
     }
-    newest.merge(&newest.with_new_versions(plan.changes, clock::unix_ms(), random::below(u64::MAX)));
-    require_majority(&exchange::update(engine, &reports, &newest))
-        .map_err(|error| ReplyError::Bytes([error.bytes(), b". The change may still reach all shards"].concat()))
+    Ok(())
 }
 
 /// Fails unless most primaries have succeeded, and none has replied with an error.

@@ -13,8 +13,9 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::coverage::{Coverage, Layout};
 use crate::commands::search::NO_INDEX;
-use crate::commands::search::call::{Call, Deadline, Runner};
+use crate::commands::search::call::{Call, Deadline, FINISH_MS, Runner};
 use crate::commands::search::matches::Stop;
+use crate::commands::search::selection::Selection;
 use crate::commands::search::task::{Kind, Task};
 use crate::engine::search::shards::{DAMAGED_MESSAGE, ShardError};
 use crate::engine::search::{SlotAccess, exchange};
@@ -55,12 +56,17 @@ pub(in crate::commands::search) fn coordinate(
         let index = known.find(args[1]).ok_or(NO_INDEX)?.clone();
         let task = Task::parse(kind, args, call.settings, &index)?;
         runner.leave_worker_if(task.reads_dictionaries())?;
-        let mut rounds = Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline };
-        match rounds.collect_parts(runner, task.selection().timeout_ms) {
+        let Selection { timeout_ms, allows_part, .. } = *task.selection();
+        let mut rounds =
+            Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline, allows_part };
+        // Each shard needs time to finish its partial results.
+        match rounds
+            .collect_parts(runner, timeout_ms.map(|ms| ms.saturating_add(if allows_part { FINISH_MS } else { 0 })))
+        {
             Err(Stop::Outdated) => {}
             parts => {
                 let answer = task.join(&parts?, &|| (runner.is_cancelled)() || deadline.is_over())?;
-                return Ok(task.write(answer, call, engine, &known, &index.name, reply)?);
+                return Ok(task.write(answer.after(&deadline), call, engine, &known, &index.name, reply)?);
             }
         }
     }
@@ -83,6 +89,7 @@ struct Rounds<'a, 'd> {
     index: &'a NamedDefinition,
     known: &'a mut Cow<'d, Definitions>,
     deadline: &'a Deadline,
+    allows_part: bool,
 }
 
 impl Rounds<'_, '_> {
@@ -93,12 +100,13 @@ impl Rounds<'_, '_> {
         while !coverage.is_complete() {
             redirect::check_readable(runner.engine)?;
             self.deadline.start(timeout_ms);
-            let (mut failure, mut is_building) = (None, false);
+            let (mut failure, mut is_building, mut has_gap) = (None, false, false);
             for (node, question, answer) in self.ask(runner, &coverage)? {
                 match answer {
-                    Ok(ShardAnswer::Part(remainder, part)) => {
+                    Ok(ShardAnswer::Part { remainder, bytes, is_cut }) => {
+                        has_gap |= is_cut;
                         coverage.on_answer(&question.assignment, *remainder);
-                        parts.push(part);
+                        parts.push(bytes);
                         continue;
                     }
                     Ok(ShardAnswer::Building) => is_building = true,
@@ -107,24 +115,27 @@ impl Rounds<'_, '_> {
                         failure = Some(format!("The node {} does not serve the slots {slots:.100}", node.as_str()));
                     }
                     Ok(ShardAnswer::OtherVersion) => failure = Some(self.sync_definition_with(runner, node)?),
-                    Err(ShardError::Unavailable(reason)) => failure = Some(reason),
+                    Err(ShardError::Unavailable(reason)) => (failure, has_gap) = (Some(reason), true),
                     Err(ShardError::Failed(error)) => return Err(error.into()),
                 }
                 coverage.on_failure(&question.assignment);
             }
-            if let Some(reason) = failure {
+            if self.allows_part && (has_gap || !coverage.is_complete() && !is_building && self.deadline.is_over()) {
+                self.deadline.cut();
+                break;
+            } else if let Some(reason) = failure {
                 runner.require_pool()?;
                 let since_ms = *failing_since_ms.get_or_insert_with(clock::steady_ms);
                 std::thread::sleep(Duration::from_millis(pause_ms));
                 pause_ms = (2 * pause_ms).min(PAUSE_MS[1]);
-                if self.deadline.is_over() || clock::steady_ms() > since_ms + UNAVAILABLE_MS_MAX {
+                if self.deadline.is_over() && !self.allows_part || clock::steady_ms() > since_ms + UNAVAILABLE_MS_MAX {
                     return Err(ReplyError::from(ShardError::Unavailable(reason)).into());
                 }
             } else if is_building {
                 self.deadline.reset();
                 failing_since_ms = None;
             }
-            if (runner.is_cancelled)() || self.deadline.is_over() {
+            if (runner.is_cancelled)() || self.deadline.is_over() && !self.allows_part {
                 return Err(Stop::Interrupted);
             }
         }
@@ -150,7 +161,8 @@ impl Rounds<'_, '_> {
         };
         let (pending, mut answers): (Vec<_>, _) = (assignments.into_iter().map(send).collect(), Vec::new());
         if let Some(question) = own.map(question) {
-            let answer = shard::answer(self.call, &question, runner, self.args, self.deadline)?;
+            let deadline = if self.allows_part { &Deadline::default() } else { self.deadline };
+            let answer = shard::answer(self.call, &question, runner, self.args, deadline)?;
             answers.push((layout.myself, question, Ok(answer)));
         }
         for (node, question, wait) in pending {

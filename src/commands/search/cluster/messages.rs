@@ -8,7 +8,7 @@ use crate::commands::search::task::Kind;
 use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {
@@ -37,6 +37,7 @@ impl Question {
         encoder.number(settings.dialect as u64);
         encoder.number(settings.timeout_ms);
         encoder.number(settings.results_max as u64);
+        encoder.number(settings.allows_part.into());
         encoder.finish()
     }
 
@@ -53,13 +54,15 @@ impl Question {
             call.settings.dialect = decoder.number()? as usize;
             call.settings.timeout_ms = decoder.number()?;
             call.settings.results_max = decoder.number().filter(|count| *count <= i64::MAX as u64)? as usize;
+            call.settings.allows_part = decoder.number()? == 1;
             Some(Question { kind, index, version, fingerprint, assignment })
         })
     }
 }
 
 pub(super) enum ShardAnswer {
-    Part(Box<Remainder>, Vec<u8>),
+    /// `is_cut` is true if the part lacks matches because of a timeout.
+    Part { remainder: Box<Remainder>, bytes: Vec<u8>, is_cut: bool },
     /// The node serves none of the slots now.
     NotServed,
     /// The index still lacks keys.
@@ -72,10 +75,11 @@ impl ShardAnswer {
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
         match self {
-            ShardAnswer::Part(remainder, part) => {
+            ShardAnswer::Part { remainder, bytes, is_cut } => {
                 encoder.number(0);
                 remainder.encode(&mut encoder);
-                encoder.bytes(part);
+                encoder.bytes(bytes);
+                encoder.number((*is_cut).into());
             }
             ShardAnswer::NotServed => encoder.number(1),
             ShardAnswer::Building => encoder.number(2),
@@ -86,7 +90,11 @@ impl ShardAnswer {
 
     pub fn decode(message: &[u8]) -> Option<ShardAnswer> {
         Decoder::read_all(message, |decoder| match decoder.number()? {
-            0 => Some(ShardAnswer::Part(Box::new(Remainder::decode(decoder)?), decoder.bytes()?.to_vec())),
+            0 => Some(ShardAnswer::Part {
+                remainder: Box::new(Remainder::decode(decoder)?),
+                bytes: decoder.bytes()?.to_vec(),
+                is_cut: decoder.number()? == 1,
+            }),
             1 => Some(ShardAnswer::NotServed),
             2 => Some(ShardAnswer::Building),
             3 => Some(ShardAnswer::OtherVersion),

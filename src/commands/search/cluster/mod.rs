@@ -6,7 +6,11 @@ mod change;
 mod coordinator;
 mod messages;
 mod shard;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod testing;
 
 pub(super) use self::change::change_on_all_shards;
 pub(super) use self::coordinator::{coordinate, known_definitions};
-pub use self::shard::{shard_definitions, shard_info, shard_merge, shard_purge, shard_query};
+pub use self::shard::{
+    shard_commit, shard_definitions, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
+};

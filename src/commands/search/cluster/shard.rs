@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_search::{Definitions, ItemName};
+use cairn_search::{Decoder, Definitions, ItemName, Version};
 
 use super::messages::{Question, ShardAnswer};
 use crate::acl::selector::READ;
@@ -39,9 +39,36 @@ fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// FT._SHARD DEFINITIONS digest
 pub fn shard_definitions(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
-    let (engine, digest) = (cx.engine(), u64::from_le_bytes(args[2].try_into().map_err(|_| DAMAGED_MESSAGE)?));
+    write_report(cx, args[2], Version::default())
+}
+
+/// FT._SHARD PREPARE digest ballot
+pub fn shard_prepare(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    let ballot = Decoder::read_all(args[3], Version::decode).ok_or(DAMAGED_MESSAGE)?;
+    let promised = cx.engine().indexes.shards.promise.lock().request(ballot, clock::steady_ms());
+    write_report(cx, args[2], promised)
+}
+
+fn write_report(cx: &mut Cx<'_>, digest: &[u8], promised: Version) -> CommandResult {
+    let (engine, digest) = (cx.engine(), u64::from_le_bytes(digest.try_into().map_err(|_| DAMAGED_MESSAGE)?));
     let refusal = engine.check_newer_write(Feature::Search, cx.session).err();
-    cx.reply.bulk(&Report::encode(&engine.catalog.current().indexes, digest, refusal));
+    cx.reply.bulk(&Report::encode(&engine.catalog.current().indexes, digest, refusal, promised));
+    Ok(())
+}
+
+/// FT._SHARD COMMIT ballot definitions
+pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    let (ballot, definitions) =
+        Decoder::read_all(args[2], Version::decode).zip(Definitions::decode(args[3])).ok_or(DAMAGED_MESSAGE)?;
+    // The next promise must wait until the catalog has this result.
+    let mut promise = cx.engine().indexes.shards.promise.lock();
+    if !promise.finish(ballot) {
+        return Err(ReplyError::new("ERR another node has changed the indexes at the same time"));
+    }
+    merge_indexes(cx, &definitions)?;
+    cx.reply.bulk(b"");
     Ok(())
 }
 
@@ -74,7 +101,7 @@ pub fn shard_query(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
     let mut call = Call { reads_replicas: false, ..Call::new(cx, args) };
     let question = Question::decode(args[2], &mut call).ok_or(DAMAGED_MESSAGE)?;
-    run_on_worker_or_in(cx, &cx.engine().pool, args, move |runner, args, reply| {
+    run_on_worker_or_in(cx, &cx.engine().indexes.queries, args, move |runner, args, reply| {
         reply.bulk(&answer(&call, &question, runner, &args[3..], &Deadline::default())?.encode());
         Ok(())
     })
@@ -125,7 +152,11 @@ pub(super) fn answer(
         let read = |scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>| task.part(scan, access);
         match Scan::run(call, runner, &live, task.selection(), deadline, Some(asked), read) {
             Err(Stop::Outdated) => {}
-            outcome => return outcome.map(|(part, rest)| ShardAnswer::Part(rest.expect("it has an assignment"), part)),
+            outcome => {
+                let (bytes, remainder) = outcome?;
+                let remainder = remainder.expect("it has an assignment");
+                return Ok(ShardAnswer::Part { remainder, bytes, is_cut: deadline.is_cut() });
+            }
         }
     }
     Err(Stop::Interrupted)

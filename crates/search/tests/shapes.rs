@@ -1,0 +1,103 @@
+//! GEOSHAPE fields, on the plane and on the sphere.
+
+#[allow(dead_code)]
+mod support;
+
+use cairn_search::{Index, Row, SearchOptions};
+use support::{BY_SCORE, Random, new_index, parse, row};
+
+type Test<'a> = &'a dyn Fn([i32; 4]) -> bool;
+
+fn index_of(coordinates: &str, shapes: &[&str]) -> Index {
+    let index = new_index(&format!("SCHEMA s GEOSHAPE {coordinates}"), 1);
+    for (number, shape) in shapes.iter().enumerate() {
+        let _ = (index.put(0, &[number as u8], &row(&index, &[("s", shape)])), index.snapshot());
+        while index.work() {}
+    }
+    index
+}
+
+/// Returns the numbers of the shapes with this relation.
+fn find(index: &Index, relation: &str, shape: &str) -> Vec<u8> {
+    let (snapshot, query) = (index.snapshot().0, parse(index, &format!("@s:[{relation} '{shape}']")).unwrap());
+    snapshot
+        .search(&query, &SearchOptions { count: 100, ..BY_SCORE })
+        .unwrap()
+        .hits
+        .iter()
+        .map(|hit| hit.key[0])
+        .collect()
+}
+
+fn rectangle([west, south, east, north]: [i32; 4]) -> String {
+    format!("POLYGON(({west} {south},{east} {south},{east} {north},{west} {north},{west} {south}))")
+}
+
+#[test]
+fn rectangles_have_the_relations_of_their_bounds() {
+    for mut random in Random::all(3) {
+        let mut bounds = || {
+            let [x, y, width, height] = [0; 4].map(|_| random.below(6) as i32);
+            [x, y, x + 1 + width, y + 1 + height]
+        };
+        let all: Vec<_> = (0..30).map(|_| bounds()).collect();
+        let texts: Vec<_> = all.iter().copied().map(rectangle).collect();
+        let (index, query) = (index_of("FLAT", &texts.iter().map(String::as_str).collect::<Vec<_>>()), bounds());
+        let is_in = |a: [i32; 4], b: [i32; 4]| a[0] >= b[0] && a[1] >= b[1] && a[2] <= b[2] && a[3] <= b[3];
+        let meets = |a: [i32; 4]| a[0] <= query[2] && a[1] <= query[3] && a[2] >= query[0] && a[3] >= query[1];
+        let tests: [(&str, Test<'_>); 4] = [
+            ("WITHIN", &|one| is_in(one, query)),
+            ("CONTAINS", &|one| is_in(query, one)),
+            ("INTERSECTS", &meets),
+            ("DISJOINT", &|one| !meets(one)),
+        ];
+        for (relation, test) in tests {
+            let expected: Vec<u8> = (0..30).filter(|number| test(all[usize::from(*number)])).collect();
+            assert_eq!(find(&index, relation, &rectangle(query)), expected, "{relation}");
+        }
+    }
+}
+
+#[test]
+fn a_hole_and_an_edge_are_not_inside() {
+    let index = index_of("FLAT", &["POLYGON((0 0,9 0,9 9,0 9,0 0),(4 4,6 4,6 6,4 6,4 4))", "point (5 5)"]);
+    for (relation, point, expected) in [
+        ("contains", "1 1", vec![0]),
+        ("contains", "5 5", vec![1]),
+        ("contains", "9 9", vec![]),
+        ("intersects", "9 9", vec![0]),
+    ] {
+        assert_eq!(find(&index, relation, &format!("POINT({point})")), expected, "{relation} {point}");
+    }
+}
+
+#[test]
+fn edges_on_the_sphere_take_the_shortest_way() {
+    let shapes = [rectangle([0, 0, 10, 10]), rectangle([175, -5, -175, 5])];
+    let index = index_of("", &[&shapes[0], &shapes[1]]);
+    for (point, expected) in
+        [("5 10.03", vec![0]), ("5 10.05", vec![]), ("179 0", vec![1]), ("-179 0", vec![1]), ("90 0", vec![])]
+    {
+        assert_eq!(find(&index, "CONTAINS", &format!("POINT({point})")), expected, "{point}");
+    }
+    assert_eq!(find(&index, "WITHIN", "POLYGON((0 0,0 10,10 10,10 0,0 0))"), [0]);
+}
+
+#[test]
+fn an_invalid_shape_is_refused() {
+    let (index, nested) = (index_of("", &[]), "GEOMETRYCOLLECTION(".repeat(5000));
+    let around_pole = "POLYGON((0 80,120 80,-120 80,0 80))";
+    for shape in [
+        "",
+        "POINT(1)",
+        "POINT EMPTY",
+        "POLYGON EMPTY",
+        "POINT(200 0)",
+        "POLYGON((0 0,9 9,9 0,0 9,0 0))",
+        around_pole,
+        &nested,
+    ] {
+        assert!(Row::default().read_hash(index.definition(), |_| Some(shape)).is_err(), "{shape:.40}");
+        assert!(parse(&index, &format!("@s:[WITHIN '{shape}']")).is_err(), "{shape:.40}");
+    }
+}

@@ -1,0 +1,69 @@
+//! Passes any bytes to the decoders of all messages between shards, for a fuzz target and a test.
+
+use cairn_search::{Definition, Definitions, NamedDefinition};
+
+use super::messages::{Question, ShardAnswer};
+use crate::commands::search::call::Call;
+use crate::commands::search::info::State;
+use crate::commands::search::selection::Settings;
+use crate::commands::search::task::{Kind, Task};
+use crate::config::Config;
+use crate::engine::search::exchange::Report;
+use crate::resp::Protocol;
+
+fn call() -> Call {
+    let settings = Settings::of(&Config::default());
+    Call {
+        settings,
+        user: Vec::new(),
+        key_patterns: None,
+        protocol: Protocol::Resp2,
+        reads_replicas: false,
+        reply_bytes_max: 0,
+    }
+}
+
+/// Returns the number of decoders that accept the bytes.
+pub fn read_as_each_message(bytes: &[u8]) -> usize {
+    let definition = Definition::parse(["SCHEMA", "g", "TAG"].map(Vec::from).into()).expect("the schema is valid");
+    let (index, mut call) = (NamedDefinition::new(Vec::new(), definition.into()), call());
+    let is_part = |kind: Kind| {
+        let task = Task::parse(kind, &[b"", b"", b"g"], call.settings, &index).expect("the query is valid");
+        task.join(&[bytes.to_vec(), bytes.to_vec()], &|| false).is_ok()
+    };
+    let parts = Kind::ALL.map(is_part);
+    let others = [
+        Question::decode(bytes, &mut call).is_some(),
+        ShardAnswer::decode(bytes).is_some(),
+        State::decode(bytes).is_some(),
+        Report::decode(bytes, &Definitions::default()).is_some(),
+    ];
+    parts.into_iter().chain(others).filter(|is_accepted| *is_accepted).count()
+}
+
+#[test]
+fn a_damaged_message_causes_no_panic() {
+    use crate::base::random::Rng;
+    use crate::base::slot_set::SlotSet;
+    use crate::cluster::coverage::Assignment;
+
+    let assignment =
+        Assignment { slots: SlotSet::all(), counted_keys: [b"key".to_vec()].into(), ..Assignment::default() };
+    let question =
+        Question { kind: Kind::Search, index: b"i".to_vec(), version: Default::default(), fingerprint: 1, assignment };
+    let messages = [
+        question.encode(&call()),
+        ShardAnswer::Part { remainder: Box::default(), bytes: b"part".to_vec(), is_cut: true }.encode(),
+        State::default().encode(),
+        Report::encode(&Definitions::default(), 0, None, Default::default()),
+    ];
+    let mut random = Rng::from_seed(1);
+    for message in messages {
+        assert!(read_as_each_message(&message) > 0);
+        for _ in 0..500 {
+            let mut damaged = message.clone();
+            damaged[random.below(message.len() as u64) as usize] = [0, 1, 2, 0x7f, 0xff][random.below(5) as usize];
+            read_as_each_message(&damaged[..message.len() - random.below(2) as usize]);
+        }
+    }
+}

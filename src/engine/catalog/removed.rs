@@ -1,0 +1,60 @@
+//! The file with the indexes and dictionaries that were removed last. A restore to an earlier moment brings them back.
+//!
+//! ```text
+//! file   a payload as for FUNCTION DUMP, with the oldest entry first
+//! entry  the Unix time of the removal in milliseconds, in 8 bytes; the stored form of the item
+//! ```
+//! A server can start without this file. So an error here never fails the removal itself.
+
+use std::io;
+use std::sync::Arc;
+
+use cairn_search::{Definitions, Item};
+
+use super::file::{read_file, replace_file};
+use crate::base::{clock, random};
+use crate::log::storage::Storage;
+use crate::rdb::libraries;
+
+const FILE_NAME: &str = "removed-indexes";
+/// Older entries are dropped above this size. Those of the last removal always stay.
+const OLD_BYTES_MAX: usize = 1 << 20;
+
+fn entries(storage: &dyn Storage) -> Vec<Vec<u8>> {
+    read_file(storage, FILE_NAME).ok().and_then(|bytes| libraries::decode(&bytes).ok()).unwrap_or_default()
+}
+
+/// Adds the items that only `old` has. A temporary index is left out, because it would remove the restored keys again.
+pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definitions) -> io::Result<()> {
+    let is_temporary = |item: &Item| matches!(item, Item::Index(index) if index.definition.idle_seconds_max.is_some());
+    let removed = old.items().filter(|item| new.item(&item.name()).is_none() && !is_temporary(item));
+    let time = clock::unix_ms().to_le_bytes();
+    let added: Vec<Vec<u8>> = removed.map(|item| [&time[..], &item.encode()].concat()).collect();
+    if added.is_empty() {
+        return Ok(());
+    }
+    let (earlier, mut bytes) = (entries(&**storage), 0);
+    let last_dropped = earlier.iter().rposition(|entry| {
+        bytes += entry.len();
+        bytes > OLD_BYTES_MAX
+    });
+    let all = earlier[last_dropped.map_or(0, |index| index + 1)..].iter().chain(&added);
+    replace_file(storage, FILE_NAME, &libraries::encode(all.map(Vec::as_slice), false))
+}
+
+/// Adds each item that was removed after the Unix time `moment_ms`, unless its name is in use again.
+pub fn bring_back(storage: &dyn Storage, moment_ms: u64, definitions: &mut Definitions) {
+    let item_of = |entry: &Vec<u8>| {
+        let (time, stored) = entry.split_first_chunk()?;
+        (u64::from_le_bytes(*time) > moment_ms).then(|| Item::decode(stored))?
+    };
+    // Of two changes of one name, the last one counts. That must be the first removal after the moment.
+    let items = entries(storage).iter().rev().filter_map(item_of).collect::<Vec<_>>().into_iter();
+    let changes =
+        items.filter(|item| definitions.item(&item.name()).is_none()).map(|item| (item.name(), Some(item))).collect();
+    if definitions.highest_version() == Default::default() {
+        definitions.apply(changes);
+    } else {
+        definitions.merge(&definitions.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
+    }
+}
