@@ -31,7 +31,7 @@ static WORK_PERMITS: Semaphore = Semaphore::const_new(16);
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 /// Path, type and content of each file of the page.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page.css", STYLE, include_str!("page/page.css")),
@@ -41,6 +41,7 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/details.js", SCRIPT, include_str!("page/details.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/format.js", SCRIPT, include_str!("page/format.js")),
+    ("/indexes.js", SCRIPT, include_str!("page/indexes.js")),
     ("/line_chart.js", SCRIPT, include_str!("page/line_chart.js")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
     ("/shards.js", SCRIPT, include_str!("page/shards.js")),

@@ -99,6 +99,16 @@ test("keys, commands and client names stay text", async () => {
   await capture("dark");
 });
 
+test("an index is shown with the figures of all shards", async () => {
+  cli(7001, "ft.create", "<b>shop", "prefix", 1, "item:", "schema", "price", "numeric");
+  for (const [number, price] of [1, 2, 3, 4, "invalid"].entries()) cli(7001, "hset", `item:${number}`, "price", price);
+  cli(7002, "ft.search", "<b>shop", "*");
+  await see("#indexes", /^<b>shop4[\d.]+ K?B1100 %3[\d.]+ [µm]s$/);
+  await capture("indexes");
+  cli(7001, "ft.dropindex", "<b>shop", "dd");
+  await page.locator("#indexes").waitFor({ state: "hidden" });
+});
+
 test("a rebalance shows its plan first", async () => {
   const counts = () =>
     JSON.parse(cluster("status", "--json")).nodes.map((node) =>

@@ -15,7 +15,7 @@ use crate::web::visitor::Visitor;
 /// Time limit for the reply of a node. It is short, because the page waits for all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
-const SHOWN_FIELDS: [&str; 14] = [
+const SHOWN_FIELDS: [&str; 15] = [
     "aof_enabled",
     "cairn_version",
     "connected_clients",
@@ -26,6 +26,7 @@ const SHOWN_FIELDS: [&str; 14] = [
     "master_",
     "maxmemory",
     "role",
+    "search_index",
     "server_time_usec",
     "slave",
     "total_commands_processed",

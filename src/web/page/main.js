@@ -6,6 +6,7 @@ import { interruptCharts, showCharts } from "./charts.js";
 import { inspect, showDetails } from "./details.js";
 import { byId, element, inputById, update } from "./dom.js";
 import { counted, sum } from "./format.js";
+import { showIndexes } from "./indexes.js";
 import { faultOf, groupShards, showShards } from "./shards.js";
 import { showSlots } from "./slots.js";
 
@@ -60,6 +61,7 @@ function show() {
   document.body.classList.toggle("standalone", !isCluster);
   showShards(shards, isCluster, { inspect, failOver: planFailover });
   if (isCluster) showSlots(shards);
+  showIndexes(shards.map(({ primary }) => primary));
   showDetails(nodes);
 }
 
