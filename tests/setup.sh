@@ -5,9 +5,9 @@
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
-# `modules` installs Redis 7.4, which loads the modules of Redis Stack.
+# `modules` installs Redis 7.4, which loads the modules of Redis Stack. `bench-indexes` installs WordNet and tantivy.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|modules|bench}
+purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|modules|bench|bench-indexes}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -22,6 +22,10 @@ pkg-config --exists openssl 2>/dev/null || packages+=(libssl-dev)
 if [[ $purpose == bench ]]; then
     need redis-server redis-server
     need python3 python3
+fi
+if [[ $purpose == bench-indexes ]]; then
+    [[ -d /usr/share/wordnet ]] || packages+=(wordnet-base)
+    python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
 if [[ $purpose == peers ]]; then
     need redis-server redis-server
@@ -126,6 +130,10 @@ install_program() {
 if [[ $purpose =~ ^(test|peers|bench)$ ]]; then
     install_program Valkey valkey valkey-server 9.1
     install_program Redis redis8 redis-server 8.8
+fi
+if [[ $purpose == bench-indexes ]]; then
+    python3 -m venv benches/.work/venv
+    benches/.work/venv/bin/pip install --quiet --disable-pip-version-check tantivy==0.27.0
 fi
 if [[ $purpose == modules ]]; then
     install_program Redis redis7 redis-server 7.4
