@@ -177,7 +177,7 @@ impl OfflineLog {
     pub fn catalog_for_moment(&self, moment_ms: u64) -> Vec<Vec<u8>> {
         let (mut items, mut definitions) = (self.functions.clone().unwrap_or_default(), Definitions::default());
         items.retain(|item| !Definitions::is_stored_form(item) || definitions.load(item).is_none());
-        catalog::removed::bring_back(&self.disk, moment_ms, &mut definitions);
+        catalog::removed::prepare_restore(&self.disk, moment_ms, &mut definitions);
         items.into_iter().chain(definitions.stored_forms().map(<[u8]>::to_vec)).collect()
     }
 

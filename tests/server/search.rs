@@ -100,11 +100,11 @@ fn a_restore_brings_back_the_indexes_that_were_removed_later() {
     let mut client = server.client();
     check(&mut client, &format!("FT.CREATE gone SCHEMA a TAG\nFT.DROPINDEX gone\n{SAMPLE}"));
     let (moment, address) = (crate::backup::moment(), format!("127.0.0.1:{}", server.port()));
-    check(&mut client, "FLUSHALL\nFT._LIST => []");
+    check(&mut client, "FLUSHALL\nFT._LIST => []\nFT.CREATE later TEMPORARY 3600 SCHEMA a TAG");
     cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &moment]).expect(0, "4 keys");
-    cairn(&["restore", &directory.text("backup"), "--server", &address]).expect(0, "Restored 4 keys");
+    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "Restored 4 keys");
     assert_has_sample(&server);
-    check(&mut client, "FT.DROPINDEX users");
+    check(&mut client, "FT.DROPINDEX users\nFT.CREATE later TEMPORARY 3600 SCHEMA a TAG => +OK");
     drop(server);
     cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("earlier")]).expect(0, "");
     assert_has_sample(&directory.serve("earlier", &[]));
@@ -116,7 +116,7 @@ fn an_idle_temporary_index_is_removed_with_its_keys() {
     let replica = Server::start_with(&["--replicaof", &format!("127.0.0.1 {}", primary.port())]);
     wait_for_link(&mut replica.client());
     let conversation = "MULTI\nFT.CREATE short TEMPORARY 1 PREFIX 1 a SCHEMA g TAG\nHSET a g x\nHSET b g x
-        FT.CREATE long TEMPORARY 3600 PREFIX 1 b SCHEMA g TAG\nEXEC\nWAIT 1 0 => :1\nFT._EXPIRE long => contains \"no idle\"";
+        FT.CREATE long TEMPORARY 3600 PREFIX 1 b SCHEMA g TAG\nEXEC\nWAIT 1 0 => :1\nFT._EXPIRE long => contains \"still in use\"";
     check(&mut primary.client(), conversation);
     wait_until("the index is gone", || replica.client().run("FT._LIST").items().len() == 1);
     [primary, replica].iter().for_each(|server| check(&mut server.client(), "FT._LIST => [+long]\nKEYS * => [\"b\"]"));
@@ -133,6 +133,7 @@ fn a_timeout_gives_a_part_only_on_request() {
     let line = format!("FT.AGGREGATE i * TIMEOUT 1 {slow_steps}GROUPBY 0 REDUCE COUNT 0 AS count");
     check(&mut client, &format!("{line} => contains \"Timeout\"\nCONFIG SET search-on-timeout return"));
     assert_eq!(client.run(&line).field("warning").items()[0].text(), "Timeout limit was reached");
+    check(&mut client, &format!("{line} WITHCURSOR => contains \"Timeout\""));
     assert_eq!(client.run("FT.SEARCH i * TIMEOUT 0").field("warning").items(), []);
 }
 

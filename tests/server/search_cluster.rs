@@ -106,7 +106,7 @@ fn a_node_that_was_away_gets_the_changes() {
     client.hello(Protocol::Resp3);
     check(&mut client, "CONFIG SET search-on-timeout return");
     let (part, count) =
-        (client.run("FT.SEARCH i *"), nodes[0].run("DBSIZE").integer() + nodes[1].run("DBSIZE").integer());
+        (client.run("FT.SEARCH i * TIMEOUT 2000"), nodes[0].run("DBSIZE").integer() + nodes[1].run("DBSIZE").integer());
     assert_eq!((part.field("total_results").integer(), part.field("warning").items().len()), (count, 1));
     nodes[1].server.kill();
     check(&mut nodes[0].server.client(), "FT.CREATE minority SCHEMA a TAG => contains \"CLUSTERDOWN\"\nSAVE");

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::definition::{Field, FieldKind};
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::{Kind, Query};
@@ -26,7 +27,6 @@ pub struct Marker<'q> {
     terms: BTreeSet<&'q [u8]>,
     patterns: Vec<&'q Pattern>,
     stemmer: Stemmer,
-    has_sounds: bool,
 }
 
 struct Token {
@@ -36,13 +36,11 @@ struct Token {
 
 impl<'q> Marker<'q> {
     pub fn new(query: &'q Query, language: Language) -> Marker<'q> {
-        let mut marker =
-            Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language), has_sounds: false };
+        let mut marker = Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language) };
         query.root.visit(&mut |kind| {
             match kind {
                 Kind::Word { word, stems, sound, .. } => {
                     marker.terms.extend(stems.iter().chain(sound).chain([word]).map(Vec::as_slice));
-                    marker.has_sounds |= sound.is_some();
                 }
                 Kind::Words { pattern, .. } => marker.patterns.push(pattern),
                 _ => {}
@@ -52,27 +50,28 @@ impl<'q> Marker<'q> {
         marker
     }
 
-    fn matches(&self, word: &[u8], meter: &Meter<'_>) -> Result<bool, QueryError> {
+    fn matches(&self, word: &[u8], has_sounds: bool, meter: &Meter<'_>) -> Result<bool, QueryError> {
         meter.spend(64)?;
         let has = |term: Option<Vec<u8>>| term.is_some_and(|term| self.terms.contains(&term[..]));
-        let is_term = self.terms.contains(word)
-            || has(self.stemmer.indexed_stem(word))
-            || self.has_sounds && has(indexed_sound(word));
+        let is_term =
+            self.terms.contains(word) || has(self.stemmer.indexed_stem(word)) || has_sounds && has(indexed_sound(word));
         self.patterns.iter().try_fold(is_term, |is_match, pattern| Ok(is_match || pattern.matches(word, meter)?))
     }
 
     /// Returns the text, or its summary. Puts `tags` before and after each matching word.
     pub fn mark(
         &self,
+        field: &Field,
         text: &[u8],
         tags: [&[u8]; 2],
         summary: Option<Summary<'_>>,
         must_stop: &dyn Fn() -> bool,
     ) -> Result<Vec<u8>, QueryError> {
+        let has_sounds = matches!(&field.kind, FieldKind::Text(options) if options.has_sounds);
         let (meter, mut tokens, mut outcome) = (Meter::new(must_stop), Vec::new(), Ok(()));
         for_each_word_at(text, self.stemmer.language(), &mut Vec::new(), |word, place| {
             if outcome.is_ok() {
-                outcome = self.matches(word, &meter).map(|is_match| tokens.push(Token { place, is_match }));
+                outcome = self.matches(word, has_sounds, &meter).map(|is_match| tokens.push(Token { place, is_match }));
             }
         });
         outcome?;

@@ -17,9 +17,11 @@ use crate::meter::Meter;
 const CORNERS_MAX: usize = 2000;
 const TEXT_BYTES_MAX: usize = 128 << 10;
 /// Limit for the corners after the edges on the sphere were divided.
-const DIVIDED_CORNERS_MAX: usize = 50_000;
+const DIVIDED_CORNERS_MAX: usize = 8000;
 /// The longest straight edge on the sphere, in degrees. Its middle is a few meters away from the true edge.
 const EDGE_DEGREES_MAX: f64 = 0.1;
+/// A very long edge gets longer parts, because a test cannot stop in the middle.
+const PARTS_PER_EDGE_MAX: f64 = 128.0;
 /// Larger numbers could overflow in the tests.
 const COORDINATE_MAX: f64 = 1e100;
 const FULL_TURN: f64 = 360.0;
@@ -43,7 +45,7 @@ impl Coordinates {
     }
 }
 
-/// How the shape of a document must lie to the shape of a query.
+/// The required relation between the shape of a document and the shape of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Within,
@@ -104,7 +106,7 @@ impl Shape {
         Some(Shape { bounds: geometry.bounding_rect()?, geometry, coordinates })
     }
 
-    /// `text` is the one from which the shape was parsed.
+    /// Returns the bounds, followed by `text`. The shape must have been parsed from `text`.
     pub fn stored_form(&self, text: &[u8]) -> Vec<u8> {
         let (low, high) = (self.bounds.min(), self.bounds.max());
         [[low.x, low.y, high.x, high.y].map(f64::to_le_bytes).as_flattened(), text].concat()
@@ -129,7 +131,8 @@ impl Shape {
             let is_related = match relation {
                 Relation::Within => matrix.is_within(),
                 Relation::Contains => matrix.is_contains(),
-                Relation::Intersects | Relation::Disjoint => matrix.is_intersects(),
+                Relation::Intersects => matrix.is_intersects(),
+                Relation::Disjoint => unreachable!("it is the opposite of another relation"),
             };
             if is_related {
                 return Ok(true);
@@ -139,7 +142,7 @@ impl Shape {
     }
 }
 
-/// Returns the corner with whole turns added to its longitude, so that it is nearest to `longitude`.
+/// Returns the corner with a multiple of 360 degrees added, so that its longitude is nearest to `longitude`.
 fn near(corner: Coord, longitude: f64) -> Coord {
     let turns = ((longitude - corner.x) / FULL_TURN).round_ties_even();
     Coord { x: corner.x + turns * FULL_TURN, ..corner }
@@ -171,7 +174,11 @@ fn with_short_edges(polygon: &Polygon) -> Option<Polygon> {
             let is_eastward = edge.dx() > 0.0;
             let (west, east) = if is_eastward { (edge.start, edge.end) } else { (edge.end, edge.start) };
             let is_straight = edge.dx() == 0.0 || (west.y, east.y) == (0.0, 0.0);
-            let count = if is_straight { 1 } else { (edge.dx().hypot(edge.dy()) / EDGE_DEGREES_MAX).ceil() as usize };
+            let count = if is_straight {
+                1
+            } else {
+                (edge.dx().hypot(edge.dy()) / EDGE_DEGREES_MAX).ceil().min(PARTS_PER_EDGE_MAX) as usize
+            };
             room = room.checked_sub(count)?;
             corners.push(edge.start);
             corners.extend((1..count).map(|step| {

@@ -80,6 +80,8 @@ fn edges_on_the_sphere_take_the_shortest_way() {
     {
         assert_eq!(find(&index, "CONTAINS", &format!("POINT({point})")), expected, "{point}");
     }
+    let huge = "POLYGON((89.9999999 -90,-1 -1,-180 1,0 89.9999999,89.9999999 -90))";
+    assert_eq!(find(&index_of("", &[huge]), "INTERSECTS", huge), [0]);
     assert_eq!(find(&index, "WITHIN", "POLYGON((0 0,0 10,10 10,10 0,0 0))"), [0]);
 }
 

@@ -69,7 +69,9 @@ impl<'a> AggregateRequest<'a> {
         }
         let options = PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays() };
         let pipeline = Pipeline::new(steps, &index.definition, options)?;
-        (selection.lists_terms, selection.allows_part) = (pipeline.needs_terms(), settings.allows_part);
+        // A client expects all rows from a cursor.
+        (selection.lists_terms, selection.allows_part) =
+            (pipeline.needs_terms(), settings.allows_part && cursor.is_none());
         Ok(AggregateRequest { selection, pipeline, adds_scores, cursor })
     }
 
@@ -192,6 +194,7 @@ pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let not_found = || ReplyError::with_quoted_bytes("Cursor not found, id: ", args[3], "");
     let call = Call::new(cx, args);
     let mut cursor = take_cursor(cx.engine(), &call, args[3])?.ok_or_else(not_found)?;
+    cx.engine().indexes.find(&cursor.index).inspect(|live| live.note_use());
     // As in Redis, the count also applies to later reads.
     cursor.count = if count > 0 { count } else { cursor.count };
     if !cx.can_use_pool() {

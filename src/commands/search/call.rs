@@ -233,7 +233,7 @@ pub(super) fn run_on_worker_or_in(
     }
     let (engine, client) = (cx.worker.engine.clone(), cx.session.handle.clone());
     cx.reply_from(pool, args, move |reply, args| {
-        // A worker that needs this core gets it soon. Without short slices, the query would then lose most of its share.
+        // The query yields regularly, so that workers get the core. Short time slices keep its share of CPU time.
         let (_, time_slice) = (time_slice::use_short_slices(), RefCell::new(TimeSlice::start()));
         let is_cancelled = &|| {
             time_slice.borrow_mut().yield_if_due();

@@ -124,7 +124,11 @@ fn collect(
                 (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
             let explain =
                 || scan.snapshot.explain_score(&scan.query, request.selection.scorer(), hit.id, scan.must_stop);
-            let lines = request.explains_scores.then(explain).transpose()?;
+            let Some(lines) =
+                scan.unless_late(request.explains_scores.then(explain).transpose().map_err(Stop::from))?
+            else {
+                break 'ranking ranking.total.saturating_sub(dropped_count);
+            };
             let write = |document: Document<'_>| {
                 write_hit(&mut out, scan, request, (&hit, lines.as_deref()), document, marker.as_ref())
             };
@@ -133,7 +137,7 @@ fn collect(
                 .and_then(|it| Ok(it.map(|(outcome, _)| outcome).transpose()?));
             let Some(written) = scan.unless_late(written)? else {
                 out.truncate(start);
-                break 'ranking ranking.total - dropped_count;
+                break 'ranking ranking.total.saturating_sub(dropped_count);
             };
             if written.is_some() {
                 written_count += 1;
@@ -199,12 +203,18 @@ fn sort_by_values_of_keys(
     access: &mut SlotAccess<'_, '_>,
 ) -> Result<(), Stop> {
     let mut bytes = 0;
-    for (hit, sort_key) in &mut ranking.hits {
-        *sort_key =
-            match scan.read_key(hit, access, |entry| Document::of(entry, clock::unix_ms())?.first(identifier)?)? {
-                None if scan.may_have_moved(hit) => return Err(Stop::Outdated),
-                value => value.flatten(),
-            };
+    for at in 0..ranking.hits.len() {
+        let (hit, sort_key) = &mut ranking.hits[at];
+        let value = scan.read_key(hit, access, |entry| Document::of(entry, clock::unix_ms())?.first(identifier)?);
+        *sort_key = match scan.unless_late(value)? {
+            None => {
+                ranking.total = at;
+                ranking.hits.truncate(at);
+                break;
+            }
+            Some(None) if scan.may_have_moved(hit) => return Err(Stop::Outdated),
+            Some(value) => value.flatten(),
+        };
         bytes += sort_key.as_ref().map_or(0, Vec::len);
         if bytes > REPLY_BYTES_MAX {
             return Err(ReplyError::new("ERR the values to sort are too large. Make the field SORTABLE").into());
@@ -217,7 +227,7 @@ fn sort_by_values_of_keys(
     Ok(())
 }
 
-/// The lines explain the score of the hit.
+/// Writes one hit. With EXPLAINSCORE, `lines` has the explanation of its score.
 fn write_hit(
     reply: &mut ReplyWriter<'_>,
     scan: &Scan<'_>,
@@ -271,7 +281,7 @@ fn write_hit(
             let summary = request.summary.and_then(|summary| summary.of(&field.name));
             let marker = marker.filter(|_| tags.is_some() || summary.is_some())?;
             marker
-                .mark(text, tags.unwrap_or_default(), summary, scan.must_stop)
+                .mark(field, text, tags.unwrap_or_default(), summary, scan.must_stop)
                 .map_err(|error| outcome = Err(error))
                 .ok()
         };

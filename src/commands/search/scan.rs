@@ -25,6 +25,9 @@ use crate::store::{DbRef, EntryRef};
 /// On a worker, the limit for the size of a request, of a value, and of the new documents to invert.
 pub(super) const WORKER_BYTES_MAX: usize = 32 << 10;
 
+/// With more matches, a query that visits each match leaves the worker at once.
+const WORKER_MATCHES_MAX: usize = 8192;
+
 /// The part of a cluster that a scan covers.
 struct Scope<'a> {
     asked: &'a Assignment,
@@ -39,6 +42,7 @@ pub(super) struct Scan<'a> {
     pub query: Query,
     pub must_stop: &'a dyn Fn() -> bool,
     deadline: &'a Deadline,
+    is_on_worker: bool,
     engine: &'a Engine,
     live: &'a LiveIndex,
     selection: &'a Selection<'a>,
@@ -58,6 +62,11 @@ impl Scan<'_> {
         asked: Option<&Assignment>,
         read: impl FnOnce(&Scan<'_>, &mut SlotAccess<'_, '_>) -> Result<R, Stop>,
     ) -> Result<(R, Option<Box<Remainder>>), Stop> {
+        let is_on_worker = matches!(access, SlotAccess::Until(..));
+        // The test of two shapes cannot stop in the middle.
+        if is_on_worker && selection.may_have_shape(live.definition()) {
+            return Err(Stop::Interrupted);
+        }
         let (query, stale_mark_count) = (selection.query(live.definition())?, live.stale_mark_count());
         matches::wait_until_complete(engine, live, access, is_cancelled)?;
         live.note_use();
@@ -66,7 +75,7 @@ impl Scan<'_> {
         let must_stop = &|| is_cancelled() || deadline.is_over();
         let scope = asked.zip(engine.layout());
         let snapshot = &matches::snapshot(engine, live, access, must_stop)?;
-        if matches!(access, SlotAccess::Until(..)) && snapshot.raw_bytes() > WORKER_BYTES_MAX {
+        if is_on_worker && snapshot.raw_bytes() > WORKER_BYTES_MAX {
             return Err(Stop::Interrupted);
         } else if scope.as_ref().is_some_and(|(_, before)| engine.layout().is_none_or(|now| !Arc::ptr_eq(before, &now)))
         {
@@ -74,7 +83,19 @@ impl Scan<'_> {
         }
         let scope = scope.map(|(asked, layout)| Box::new(Scope { asked, slots: layout.answerable(asked), layout }));
         let missing_keys = RefCell::default();
-        let scan = Scan { call, snapshot, query, must_stop, deadline, engine, live, selection, scope, missing_keys };
+        let scan = Scan {
+            call,
+            snapshot,
+            query,
+            must_stop,
+            deadline,
+            is_on_worker,
+            engine,
+            live,
+            selection,
+            scope,
+            missing_keys,
+        };
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
             return Err(Stop::Outdated);
@@ -146,7 +167,10 @@ impl Scan<'_> {
     }
 
     pub fn matches(&self, scorer: Option<Scorer>) -> Result<Matches<'_>, Stop> {
-        Ok(self.with_options(|options| self.snapshot.matches(&self.query, &SearchOptions { scorer, ..options }))?)
+        let room = if self.is_on_worker { WORKER_MATCHES_MAX } else { usize::MAX };
+        Ok(self.with_options(|options| {
+            self.snapshot.matches_up_to(&self.query, &SearchOptions { scorer, ..options }, room)
+        })?)
     }
 
     // ---- the keys -------------------------------------------------------------------------------------------------
@@ -161,10 +185,9 @@ impl Scan<'_> {
         if (self.must_stop)() {
             return Err(Stop::Interrupted);
         }
-        let (hash, is_on_worker) =
-            (self.engine.keyspace.hasher().hash(hit.key), matches!(access, SlotAccess::Until(..)));
+        let hash = self.engine.keyspace.hasher().hash(hit.key);
         access.read(slot_id(hit.slot), |db: DbRef<'_>| match db.find(hash, hit.key).map(|at| db.entry(at)) {
-            Some(entry) if is_on_worker && entry.memory_bytes() > WORKER_BYTES_MAX => Err(Stop::Interrupted),
+            Some(entry) if self.is_on_worker && entry.memory_bytes() > WORKER_BYTES_MAX => Err(Stop::Interrupted),
             entry => Ok(entry.map(read)),
         })?
     }

@@ -1,6 +1,6 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share. They select the documents, and give them scores.
 
-use cairn_search::{Definition, Dialect, Expander, Language, NamedDefinition, Query, QueryOptions, Scorer};
+use cairn_search::{Definition, Dialect, Expander, FieldKind, Language, NamedDefinition, Query, QueryOptions, Scorer};
 
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
@@ -43,7 +43,7 @@ pub(super) struct Selection<'a> {
     payload: &'a [u8],
     /// True if the matches need the terms that they have.
     pub lists_terms: bool,
-    /// See [`Settings::allows_part`]. Only a reply with a place for a warning sets it.
+    /// See [`Settings::allows_part`]. Only FT.SEARCH and FT.AGGREGATE set it, because they can reply with a warning.
     pub allows_part: bool,
     /// `None` means no limit.
     pub timeout_ms: Option<u64>,
@@ -177,6 +177,11 @@ impl<'a> Selection<'a> {
 
     pub fn scorer(&self) -> Scorer {
         if let Scorer::Tangent(_) = self.scorer { Scorer::Tangent(self.tanh_factor) } else { self.scorer }
+    }
+
+    /// Returns false if the query certainly has no shape.
+    pub fn may_have_shape(&self, definition: &Definition) -> bool {
+        self.text.contains(&b'[') && definition.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
     }
 
     pub fn returns_arrays(&self) -> bool {

@@ -11,14 +11,13 @@ use super::call::Runner;
 use super::cluster::change_on_all_shards;
 use super::define::{Keys, Plan, drop_index};
 use super::info::State;
-use super::matches::Stop;
 use crate::engine::clients::ClientHandle;
 use crate::engine::search::{LiveIndex, SlotAccess};
 use crate::engine::{Engine, Session};
 use crate::execution::{CommandResult, Cx, Executor, RequestBatch};
 use crate::resp::ReplyError;
 
-const IN_USE: ReplyError = ReplyError::new("ERR this is no idle temporary index");
+pub(super) const IN_USE: ReplyError = ReplyError::new("ERR the index is not temporary, or it is still in use");
 
 /// If a removal must wait or fails, a later call tries it again.
 pub fn remove_idle_indexes(executor: &mut Executor) {
@@ -53,13 +52,20 @@ pub fn expire(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn remove_on_all_shards(engine: &Engine, live: &LiveIndex) -> CommandResult {
     let name = ItemName::Index(live.name.clone());
     let version = engine.catalog.current().indexes.version(&name);
-    let runner = Runner { engine, access: SlotAccess::Waiting(&engine.keyspace), is_cancelled: &|| false };
-    live.note_earlier_use(State::of_all_shards(&runner, &live.name).map_err(Stop::into_error)?.idle_ms);
-    let is_unchanged = |version_now| version_now == version && live.is_idle() && !live.is_closed();
-    if !is_unchanged(version) {
+    // The second check is needed, because the change can wait for other changes.
+    if !is_idle_on_all_shards(engine, live) {
         return Err(IN_USE);
     }
     change_on_all_shards(engine, |newest| {
-        is_unchanged(newest.version(&name)).then(|| Plan::removal(live.name.clone(), Keys::Remove)).ok_or(IN_USE)
+        let is_unchanged = newest.version(&name) == version && !live.is_closed() && is_idle_on_all_shards(engine, live);
+        is_unchanged.then(|| Plan::removal(live.name.clone(), Keys::RemoveIfIdle)).ok_or(IN_USE)
+    })
+}
+
+fn is_idle_on_all_shards(engine: &Engine, live: &LiveIndex) -> bool {
+    let runner = Runner { engine, access: SlotAccess::Waiting(&engine.keyspace), is_cancelled: &|| false };
+    State::of_all_shards(&runner, &live.name).is_ok_and(|state| {
+        live.note_earlier_use(state.idle_ms);
+        live.is_idle()
     })
 }

@@ -105,7 +105,7 @@ pub static ROWS: &[CommandSpec] = &[
                 "Gives a change a promise, and returns the definitions.",
                 "O(N), N: indexes",
             ),
-            of_shard("purge", 3, CHANGES, search::shard_purge).doc(
+            of_shard("purge", 5, CHANGES, search::shard_purge).doc(
                 "2.0.0",
                 "Removes the keys of an index.",
                 "O(N), N: keys",

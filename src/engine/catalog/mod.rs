@@ -106,7 +106,7 @@ impl CatalogStore {
     pub fn for_moment(&self, moment_ms: u64) -> Catalog {
         let file = self.file.lock();
         let mut catalog = (*self.current()).clone();
-        file.iter().for_each(|file| removed::bring_back(&*file.storage, moment_ms, &mut catalog.indexes));
+        file.iter().for_each(|file| removed::prepare_restore(&*file.storage, moment_ms, &mut catalog.indexes));
         catalog
     }
 

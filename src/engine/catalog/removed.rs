@@ -24,9 +24,12 @@ fn entries(storage: &dyn Storage) -> Vec<Vec<u8>> {
     read_file(storage, FILE_NAME).ok().and_then(|bytes| libraries::decode(&bytes).ok()).unwrap_or_default()
 }
 
-/// Adds the items that only `old` has. A temporary index is left out, because it would remove the restored keys again.
+fn is_temporary(item: &Item) -> bool {
+    matches!(item, Item::Index(index) if index.definition.idle_seconds_max.is_some())
+}
+
+/// Adds the items that only `old` has.
 pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definitions) -> io::Result<()> {
-    let is_temporary = |item: &Item| matches!(item, Item::Index(index) if index.definition.idle_seconds_max.is_some());
     let removed = old.items().filter(|item| new.item(&item.name()).is_none() && !is_temporary(item));
     let time = clock::unix_ms().to_le_bytes();
     let added: Vec<Vec<u8>> = removed.map(|item| [&time[..], &item.encode()].concat()).collect();
@@ -42,16 +45,18 @@ pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definiti
     replace_file(storage, FILE_NAME, &libraries::encode(all.map(Vec::as_slice), false))
 }
 
-/// Adds each item that was removed after the Unix time `moment_ms`, unless its name is in use again.
-pub fn bring_back(storage: &dyn Storage, moment_ms: u64, definitions: &mut Definitions) {
+/// Adds each item that was removed after the Unix time `moment_ms`, unless its name is in use again. Removes the
+/// temporary indexes, because they would delete restored keys.
+pub fn prepare_restore(storage: &dyn Storage, moment_ms: u64, definitions: &mut Definitions) {
     let item_of = |entry: &Vec<u8>| {
         let (time, stored) = entry.split_first_chunk()?;
         (u64::from_le_bytes(*time) > moment_ms).then(|| Item::decode(stored))?
     };
-    // Of two changes of one name, the last one counts. That must be the first removal after the moment.
+    // If a name was removed twice, use the first removal. The last change wins, so reverse the entries.
     let items = entries(storage).iter().rev().filter_map(item_of).collect::<Vec<_>>().into_iter();
-    let changes =
-        items.filter(|item| definitions.item(&item.name()).is_none()).map(|item| (item.name(), Some(item))).collect();
+    let missing = items.filter(|item| definitions.item(&item.name()).is_none_or(is_temporary));
+    let removals = definitions.items().filter(|item| is_temporary(item)).map(|item| (item.name(), None));
+    let changes = removals.chain(missing.map(|item| (item.name(), Some(item)))).collect();
     if definitions.highest_version() == Default::default() {
         definitions.apply(changes);
     } else {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cairn_search::{Decoder, Definitions, Encoder, Version};
 
-use super::shards::{DAMAGED_MESSAGE, ShardError};
+use super::shards::{DAMAGED_MESSAGE, PendingReply, ShardError};
 use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::engine::Engine;
@@ -18,6 +18,9 @@ use crate::resp::ReplyError;
 
 /// A node that needs longer for its reply counts as unavailable.
 const REPLY_MS_MAX: u64 = 3000;
+/// After such a timeout, a node has a shorter limit for some time. Otherwise each queued change would wait for it.
+const SILENT_REPLY_MS_MAX: u64 = 200;
+const SILENT_MS: u64 = 10_000;
 const STEP: Duration = Duration::from_secs(1);
 /// Without a known change, one random primary is checked after this many steps.
 const STEPS_PER_CHECK: u64 = 5;
@@ -62,8 +65,19 @@ pub type Outcomes<T> = BTreeMap<NodeId, Result<T, ShardError>>;
 /// Sends FT._SHARD to several nodes at once, and waits for their replies.
 pub fn ask_all<'a>(engine: &Engine, questions: impl Iterator<Item = (NodeId, Vec<&'a [u8]>)>) -> Outcomes<Vec<u8>> {
     let pending: Vec<_> = questions.map(|(node, arguments)| (node, engine.ask_shard(node, &arguments))).collect();
-    let end_ms = clock::steady_ms() + REPLY_MS_MAX;
-    pending.into_iter().map(|(node, wait)| (node, wait(&|| clock::steady_ms() > end_ms))).collect()
+    let (start_ms, timeouts) = (clock::steady_ms(), &engine.indexes.shards.timeouts);
+    timeouts.lock().retain(|_, at_ms| start_ms < *at_ms + SILENT_MS);
+    let outcome = |(node, wait): (NodeId, PendingReply<'_>)| {
+        let end_ms = start_ms + if timeouts.lock().contains_key(&node) { SILENT_REPLY_MS_MAX } else { REPLY_MS_MAX };
+        let reply = wait(&|| clock::steady_ms() > end_ms);
+        if reply.is_ok() {
+            timeouts.lock().remove(&node);
+        } else if clock::steady_ms() > start_ms + REPLY_MS_MAX {
+            timeouts.lock().insert(node, clock::steady_ms());
+        }
+        (node, reply)
+    };
+    pending.into_iter().map(outcome).collect()
 }
 
 /// Asks nodes for their definitions. Those that equal `own` are not transferred.
@@ -81,7 +95,7 @@ pub fn prepare(
     ask_for_reports(engine, nodes, own, &[b"PREPARE", &own.digest().to_le_bytes(), &encode_ballot(ballot)])
 }
 
-fn encode_ballot(ballot: Version) -> Vec<u8> {
+pub fn encode_ballot(ballot: Version) -> Vec<u8> {
     let mut encoder = Encoder::default();
     ballot.encode(&mut encoder);
     encoder.finish()

@@ -146,7 +146,7 @@ impl LiveIndex {
         clock::steady_ms().saturating_sub(self.last_use_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns true for a temporary index that this node has not used for its time.
+    /// Returns true for a temporary index that has been idle on this node for its TEMPORARY seconds.
     pub fn is_idle(&self) -> bool {
         self.definition().idle_seconds_max.is_some_and(|seconds| self.idle_ms() >= 1000 * seconds)
     }
@@ -310,7 +310,7 @@ impl Job {
         let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
         let mut has_work = !live.is_closed();
         while has_work && clock::steady_ms() < end_ms {
-            // The second copy of a merge must not cause evictions.
+            // A merge copies its segments. This temporary memory must not cause evictions.
             has_work = memory::run_job(|| live.index.work()) || live.refresh_next(&mut access, hasher) == Ok(true);
         }
         if live.is_complete() {

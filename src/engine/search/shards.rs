@@ -1,6 +1,7 @@
 //! How a node asks other shards about their indexes: with FT._SHARD on their client ports, as `masteruser`.
 //! The bus has no login, and must stay free for heartbeats.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
@@ -59,6 +60,8 @@ pub struct Shards {
     /// Held while a command changes the definitions on all shards. So the changes of one node never compete.
     pub change_lock: Mutex<()>,
     pub promise: Mutex<Promise>,
+    /// The nodes that have not answered their last question, each with the steady time of its timeout.
+    pub(super) timeouts: Mutex<BTreeMap<NodeId, u64>>,
     /// The layout of the last topology that a command has needed.
     layout: Mutex<Option<(Arc<Topology>, Arc<Layout>)>>,
     /// See [`super::exchange`].
@@ -67,8 +70,16 @@ pub struct Shards {
 
 impl Default for Shards {
     fn default() -> Shards {
-        let (links, change_lock, promise, layout, exchange_thread) = Default::default();
-        Shards { links, coordinators: Pool::new(COORDINATORS_MAX), change_lock, promise, layout, exchange_thread }
+        let (links, change_lock, promise, timeouts, layout, exchange_thread) = Default::default();
+        Shards {
+            links,
+            coordinators: Pool::new(COORDINATORS_MAX),
+            change_lock,
+            promise,
+            timeouts,
+            layout,
+            exchange_thread,
+        }
     }
 }
 

@@ -85,10 +85,11 @@ pub(super) fn add_segment(
     let mut known = (count <= COMBINATIONS_PER_MATCH * part.documents.len()).then(|| vec![UNKNOWN; count])?;
     let (mut combinations, mut numbers) = (Vec::new(), Vec::new());
     Some(part.documents.chunks(MATCHES_PER_ROUND).try_for_each(|documents| {
+        // After a stop, all reducers must have the same matches.
+        meter.spend(WORK_PER_VALUE * documents.len() * (keys.len() + inputs.len()))?;
         combinations.clear();
         combinations.resize(documents.len(), 0);
         for key in &keys {
-            meter.spend(WORK_PER_VALUE * documents.len())?;
             let rank_end = key.rank_end();
             combinations
                 .iter_mut()
@@ -106,7 +107,6 @@ pub(super) fn add_segment(
             numbers.push(known[combination] as usize);
         }
         for (number, [value, order]) in inputs.iter().enumerate() {
-            meter.spend(WORK_PER_VALUE * documents.len())?;
             let needs_age = groups.grouping.reductions[number].reducer.needs_age();
             for (&group, &document) in numbers.iter().zip(documents) {
                 let age = if needs_age { Match::age_of(part.segment, document) } else { (0, 0) };

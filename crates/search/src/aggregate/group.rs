@@ -94,7 +94,7 @@ impl<'p> Groups<'p> {
         }
     }
 
-    /// Returns the number of the group with this key. `age` is that of one of its rows.
+    /// Returns the number of the group with this key. Adds a missing group. `age` is the age of the current row.
     #[inline]
     pub fn find_or_add(&mut self, key: &[&Scalar<'_>], age: Age) -> Result<usize, Error> {
         let mut hasher = FixedState::with_seed(self.seed).build_hasher();

@@ -5,7 +5,7 @@
 //! its version. A primary refuses this result if it has promised a higher ballot meanwhile. So a change that a majority
 //! has stored is part of each result with a higher version.
 //!
-//! A promise also keeps other changes away for some time. So they normally wait, and do not fail.
+//! A promise also blocks other ballots for [`LEASE_MS`]. So other changes normally wait instead of failing.
 
 use super::Version;
 
@@ -29,7 +29,15 @@ impl Promise {
         self.ballot
     }
 
-    /// Ends the change of a ballot. Returns true if it may store its result. This must happen before the next request.
+    /// Extends the time of a promise. Returns false if this ballot does not have it.
+    pub fn renew(&mut self, ballot: Version, now_ms: u64) -> bool {
+        if ballot == self.ballot {
+            self.lease_end_ms = now_ms + LEASE_MS;
+        }
+        ballot == self.ballot
+    }
+
+    /// Ends the change of a ballot. If it returns true, the caller must store the result before the next request.
     pub fn finish(&mut self, ballot: Version) -> bool {
         if ballot == self.ballot {
             self.lease_end_ms = 0;

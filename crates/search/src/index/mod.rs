@@ -42,7 +42,7 @@ pub struct Index {
 #[repr(align(128))]
 struct PartitionLock(Mutex<Partition>);
 
-/// Dropping it ends a job, also after a panic. Otherwise its segments would never be merged again.
+/// A guard that ends a job, even after a panic. Otherwise the segments of the job would never be merged again.
 struct JobEnd<'a> {
     partition: &'a Mutex<Partition>,
     sources: &'a [SegmentVersion],

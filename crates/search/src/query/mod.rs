@@ -24,7 +24,7 @@ pub enum Dialect {
     Second,
 }
 
-/// The further words for which a word of a query stands.
+/// The kinds of related words that a word of a query also matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Expander {
     #[default]

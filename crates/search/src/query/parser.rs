@@ -260,6 +260,11 @@ impl Parser<'_> {
             self.expect(b':', "a colon after the attribute")?;
             let (offset, value) = (self.lexer.start, self.take_text("the value of the attribute")?);
             let invalid = |value: &[u8], expected| QueryError::InvalidValue { offset, value: value.into(), expected };
+            let is_true = || match &value.to_ascii_lowercase()[..] {
+                b"true" | b"1" => Ok(true),
+                b"false" | b"0" => Ok(false),
+                _ => Err(invalid(&value, "true or false")),
+            };
             let mut ignored = Closeness::default();
             let closeness = match &mut node.kind {
                 Kind::And { closeness, form: AndForm::Open | AndForm::Sealed, .. } => closeness,
@@ -275,19 +280,12 @@ impl Parser<'_> {
                     let slop = slop.ok_or_else(|| invalid(&value, "a number of words"))?;
                     closeness.slop = if slop < 0.0 { self.options.slop } else { Some(slop as u32) };
                 }
-                b"inorder" => match &value.to_ascii_lowercase()[..] {
-                    b"true" | b"1" => closeness.is_in_order = true,
-                    b"false" | b"0" => closeness.is_in_order = self.options.is_in_order,
-                    _ => return Err(invalid(&value, "true or false")),
-                },
-                b"phonetic" => match &value.to_ascii_lowercase()[..] {
-                    b"true" | b"1" if self.sound_fields == 0 => {
-                        return Err(QueryError::MissingOption { offset, option: "PHONETIC" });
-                    }
-                    b"true" | b"1" => {}
-                    b"false" | b"0" => node.kind.remove_sounds(),
-                    _ => return Err(invalid(&value, "true or false")),
-                },
+                b"inorder" => closeness.is_in_order = is_true()? || self.options.is_in_order,
+                b"phonetic" if !is_true()? => node.kind.remove_sounds(),
+                b"phonetic" if self.sound_fields == 0 => {
+                    return Err(QueryError::MissingOption { offset, option: "PHONETIC" });
+                }
+                b"phonetic" => {}
                 _ => return Err(invalid(name, "the attribute $weight, $slop, $inorder or $phonetic")),
             }
             if self.lexer.token != Token::Sign(b'}') {

@@ -8,7 +8,7 @@ use crate::segment::{PostingRef, Postings};
 
 /// To look for one document in a list takes as long as to read this many postings.
 pub const POSTINGS_PER_LOOKUP: usize = 20;
-/// A [`ListIndex`] pays only if at least one of this many documents is in its list.
+/// A [`ListIndex`] saves time only if its list has at least `1 / DOCUMENTS_PER_MATCH_MAX` of the documents.
 const DOCUMENTS_PER_MATCH_MAX: usize = 512;
 
 pub struct Documents<'d> {

@@ -32,7 +32,7 @@ use crate::query::Query;
 use crate::row::Row;
 use crate::segment::Inverted;
 
-/// While all matches are listed, the meter gets this many at a time.
+/// Number of matches to list between two calls of the meter.
 const LISTED_PER_CHECK: usize = 4096;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -240,12 +240,24 @@ impl Snapshot {
 
     /// Returns all matches. Ignores the order and the count of the options.
     pub fn matches(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Matches<'_>, QueryError> {
+        self.matches_up_to(query, options, usize::MAX)
+    }
+
+    /// Like [`Snapshot::matches`]. Fails with [`QueryError::Stopped`] as soon as there are more than `room` matches.
+    pub fn matches_up_to(
+        &self,
+        query: &Query,
+        options: &SearchOptions<'_>,
+        mut room: usize,
+    ) -> Result<Matches<'_>, QueryError> {
         let context = self.context(options.must_stop)?;
         let root = context.plan(query, options.scorer)?;
         let (scoring, mut all) = (context.scoring(query, &root, options.scorer), Vec::new());
         for (index, view) in context.segments.iter().enumerate() {
             let matches = context.live_matches(index, &root, options.filter)?;
-            let (mut documents, mut outcome) = (Vec::with_capacity(matches.count()), Ok(()));
+            let count = matches.count();
+            room = room.checked_sub(count).ok_or(QueryError::Stopped)?;
+            let (mut documents, mut outcome) = (Vec::with_capacity(count), Ok(()));
             matches.all(|document| {
                 documents.push(document);
                 if documents.len() % LISTED_PER_CHECK == 0 {
@@ -277,7 +289,7 @@ impl Snapshot {
 
     /// Like [`Snapshot::search`]. If it is stopped, it can return the hits that it has found so far.
     pub fn search_until_stopped(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
-        let (context, scorer) = (self.context(options.must_stop)?, options.scorer.filter(|_| options.count > 0));
+        let (mut context, scorer) = (self.context(options.must_stop)?, options.scorer.filter(|_| options.count > 0));
         let root = context.plan(query, scorer)?;
         let scoring = context.scoring(query, &root, scorer);
         let scores_all =
@@ -318,6 +330,9 @@ impl Snapshot {
         });
         let is_complete = outcome != Err(QueryError::Stopped);
         outcome.or_else(|error| if is_complete { Err(error) } else { Ok(()) })?;
+        if !is_complete {
+            context.meter = Meter::new(&|| false);
+        }
         let mut candidates = best.finish();
         if let Some(scoring) = scoring.as_ref().filter(|_| options.order != Order::Score) {
             scoring.add_scores(&context, &mut candidates)?;

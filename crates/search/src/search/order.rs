@@ -94,7 +94,7 @@ fn first_by_rank(
     best.finish().into_iter().map(move |key| (key ^ flip) as u32)
 }
 
-/// Returns the `count` matches with the fewest words, in ascending order. Among equal ones, the older ones count.
+/// Returns the `count` matches with the fewest words, in ascending order. For equal lengths, prefers older matches.
 pub fn shortest(inverted: &Inverted, matches: &Set, count: usize) -> Vec<u32> {
     let (mut best, length_min, mut missing) = (Best::new(count, <(u64, u32)>::cmp), inverted.length_min(), count);
     matches.all(|document| {

@@ -134,7 +134,7 @@ impl Formula {
             selector.context.meter.spend(list.postings.len())?;
             let (term, is_in_fields) = (&step.terms[list.term], selector.field_test(step, list));
             let factor = term.weight * self.rarity(term.document_count);
-            // The lengths are far apart in memory. A loop of their own lets the processor wait for many at once.
+            // The lengths are far apart in memory. A separate loop lets the processor load many in parallel.
             found.clear();
             found.reserve(list.postings.len().min(documents.len()));
             documents.for_each_posting(

@@ -17,7 +17,7 @@ const CHUNK_WORK: usize = 512;
 #[derive(Clone, Copy)]
 pub struct Completion<'a> {
     pub prefix: &'a [u8],
-    /// FUZZY: one character of the prefix can be wrong, missing or too much.
+    /// FUZZY: one character of the prefix can be wrong, missing or extra.
     pub is_fuzzy: bool,
     /// The number of results. It must not be 0.
     pub count: usize,
@@ -36,7 +36,7 @@ impl Suggestions {
         must_stop: &dyn Fn() -> bool,
     ) -> Result<Vec<Suggestion<'_>>, QueryError> {
         let (meter, typed) = (Meter::new(must_stop), &to_lower_case(prefix)[..]);
-        // As in Redis, the bytes of the prefix are compared with the characters of a text.
+        // As in Redis, the length of the prefix is in bytes, but the length of a text is in characters.
         let typed_length = typed.len();
         let by_length = |score: f32, extra: usize| (f64::from(score) / (1.0 + extra as f64).sqrt()) as f32;
         let score_of = |Entry { lower_case, suggestion }: Entry<'_>| {
@@ -76,7 +76,7 @@ impl Suggestions {
         while let Some(length) = first_character(&typed[at..]) {
             let (before, after) = (&typed[..at], &typed[at + length..]);
             starts.insert([before, after].concat());
-            // The smallest possible text after `before`, and then after each character that follows it.
+            // Visit each different character that follows `before` in a text. The next lookup begins at `from`.
             let mut from = [before, &[0]].concat();
             while let Some(rest) = self.first_from(&from).and_then(|next| next.strip_prefix(before)) {
                 meter.spend(CHUNK_WORK)?;

@@ -25,8 +25,8 @@ pub(in crate::commands::search) fn change_on_all_shards(
 ) -> CommandResult {
     let _one_at_a_time = engine.indexes.shards.change_lock.lock();
     let (ballot, reports, mut newest) = collect_promises(engine)?;
-    let changes =
-        make_plan(&newest).and_then(|plan| check_and_purge(engine, &plan, &reports, &newest).map(|()| plan.changes));
+    let changes = make_plan(&newest)
+        .and_then(|plan| check_and_purge(engine, &plan, &reports, &newest, ballot).map(|()| plan.changes));
     if changes.as_ref().map_or(true, Vec::is_empty) {
         release(engine, &reports, ballot);
         return changes.map(drop);
@@ -65,7 +65,13 @@ fn release(engine: &Engine, reports: &Outcomes<Report>, ballot: Version) {
 }
 
 /// Fails if a node cannot take the plan. Otherwise removes the keys of an index, if the plan asks for that.
-fn check_and_purge(engine: &Engine, plan: &Plan, reports: &Outcomes<Report>, newest: &Definitions) -> CommandResult {
+fn check_and_purge(
+    engine: &Engine,
+    plan: &Plan,
+    reports: &Outcomes<Report>,
+    newest: &Definitions,
+    ballot: Version,
+) -> CommandResult {
     let mut refusals = reports.values().flatten().filter_map(|report| report.refusal.clone());
     if let Some(refusal) = refusals.next().filter(|_| plan.adds_definition()) {
         return Err(refusal);
@@ -73,9 +79,11 @@ fn check_and_purge(engine: &Engine, plan: &Plan, reports: &Outcomes<Report>, new
     let Some(name) = &plan.purged else { return Ok(()) };
     // The index stays until all its keys are gone. So after an error, the user can repeat the command.
     exchange::update(engine, reports, newest).into_values().collect::<Result<(), _>>()?;
+    let (ballot, condition) =
+        (exchange::encode_ballot(ballot), if plan.needs_idle_index { &b"IDLE"[..] } else { b"ALWAYS" });
     // In the first round, a key can move to a shard that is already done.
     for _ in 0..2 {
-        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", name]));
+        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", &ballot, name, condition]));
         for (node, wait) in reports.keys().map(send).collect::<Vec<_>>() {
             wait(&|| engine.seems_failed(node))?;
         }

@@ -11,7 +11,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
-use crate::cluster::coverage::{Coverage, Layout};
+use crate::cluster::coverage::{Coverage, Layout, Remainder};
 use crate::commands::search::NO_INDEX;
 use crate::commands::search::call::{Call, Deadline, FINISH_MS, Runner};
 use crate::commands::search::matches::Stop;
@@ -96,11 +96,11 @@ impl Rounds<'_, '_> {
     /// Asks until each slot has an answer. Fails with [`Stop::Outdated`] if it has learned a newer definition.
     fn collect_parts(&mut self, runner: &mut Runner<'_, '_>, timeout_ms: Option<u64>) -> Result<Vec<Vec<u8>>, Stop> {
         let (mut coverage, mut parts) = (Coverage::new(slots_of(&self.index.definition)), Vec::new());
-        let (mut pause_ms, mut failing_since_ms) = (PAUSE_MS[0], None);
+        let (mut pause_ms, mut failing_since_ms, mut has_gap) = (PAUSE_MS[0], None, false);
         while !coverage.is_complete() {
             redirect::check_readable(runner.engine)?;
             self.deadline.start(timeout_ms);
-            let (mut failure, mut is_building, mut has_gap) = (None, false, false);
+            let (mut failure, mut is_building) = (None, false);
             for (node, question, answer) in self.ask(runner, &coverage)? {
                 match answer {
                     Ok(ShardAnswer::Part { remainder, bytes, is_cut }) => {
@@ -115,13 +115,18 @@ impl Rounds<'_, '_> {
                         failure = Some(format!("The node {} does not serve the slots {slots:.100}", node.as_str()));
                     }
                     Ok(ShardAnswer::OtherVersion) => failure = Some(self.sync_definition_with(runner, node)?),
-                    Err(ShardError::Unavailable(reason)) => (failure, has_gap) = (Some(reason), true),
+                    Err(ShardError::Unavailable(_)) if self.allows_part && runner.engine.seems_failed(node) => {
+                        coverage.on_answer(&question.assignment, Remainder::default());
+                        has_gap = true;
+                        continue;
+                    }
+                    Err(ShardError::Unavailable(reason)) => failure = Some(reason),
                     Err(ShardError::Failed(error)) => return Err(error.into()),
                 }
                 coverage.on_failure(&question.assignment);
             }
-            if self.allows_part && (has_gap || !coverage.is_complete() && !is_building && self.deadline.is_over()) {
-                self.deadline.cut();
+            if self.allows_part && !coverage.is_complete() && !is_building && self.deadline.is_over() {
+                has_gap = true;
                 break;
             } else if let Some(reason) = failure {
                 runner.require_pool()?;
@@ -138,6 +143,9 @@ impl Rounds<'_, '_> {
             if (runner.is_cancelled)() || self.deadline.is_over() && !self.allows_part {
                 return Err(Stop::Interrupted);
             }
+        }
+        if has_gap {
+            self.deadline.cut();
         }
         Ok(parts)
     }

@@ -14,6 +14,7 @@ use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
 use crate::commands::search::scan::Scan;
 use crate::commands::search::task::Task;
+use crate::commands::search::temporary::IN_USE;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::exchange::Report;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
@@ -24,6 +25,7 @@ use crate::types::features::Feature;
 
 /// After this time, a shard reports that it is still building the index.
 const BUILD_WAIT_MS: u64 = 200;
+const OTHER_CHANGE: ReplyError = ReplyError::new("ERR another node has changed the indexes at the same time");
 
 /// Fails unless the caller may read all keys, because a coordinator sends the queries of all its users.
 fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -65,7 +67,7 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // The next promise must wait until the catalog has this result.
     let mut promise = cx.engine().indexes.shards.promise.lock();
     if !promise.finish(ballot) {
-        return Err(ReplyError::new("ERR another node has changed the indexes at the same time"));
+        return Err(OTHER_CHANGE);
     }
     merge_indexes(cx, &definitions)?;
     cx.reply.bulk(b"");
@@ -80,10 +82,19 @@ pub fn shard_merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// FT._SHARD PURGE index: removes the keys of an index.
+/// FT._SHARD PURGE ballot index ALWAYS | IDLE: removes the keys of an index.
 pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
-    remove_keys(cx, args, args[2])?;
+    let (indexes, ballot) = (&cx.engine().indexes, Decoder::read_all(args[2], Version::decode).ok_or(DAMAGED_MESSAGE)?);
+    // After another change, the name can belong to a new index.
+    let renew = || indexes.shards.promise.lock().renew(ballot, clock::steady_ms());
+    if !renew() {
+        return Err(OTHER_CHANGE);
+    } else if args[4] == b"IDLE" && !indexes.find(args[3]).is_some_and(|live| live.is_idle()) {
+        return Err(IN_USE);
+    }
+    remove_keys(cx, args, args[3])?;
+    renew();
     cx.reply.bulk(b"");
     Ok(())
 }
