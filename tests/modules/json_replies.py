@@ -7,6 +7,7 @@
 
 import argparse
 import json
+import math
 import re
 import sys
 from itertools import islice
@@ -19,6 +20,7 @@ DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
 DELETES = ("JSON.DEL", "JSON.FORGET")
 MARK = "selected"
+SAFE_VALUES_MAX = 20
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
 
@@ -62,21 +64,28 @@ def cleared_at_marks(value, marked):
     return items if isinstance(value, dict) else list(items.values()), sum(count for _, count in results.values())
 
 
-def mark(redis, path):
-    """Lets Redis replace the values that the path selects in the old document by MARK, and returns the result."""
+def mark(servers, path, redis_values_max=math.inf):
+    """Returns the old document with MARK in place of the values that the path selects. Redis can crash if it replaces
+    many values. Then it only confirms the selection, and Cairn replaces them."""
+    redis, cairn = servers
     redis("COPY", "before", "marked", "REPLACE")
     make_arrays_plain(redis, "marked")
-    redis("JSON.SET", "marked", path, json.dumps(MARK), "XX")
-    return json.loads(redis("JSON.GET", "marked"))
+    cairn("JSON.SET", "marked", "$", redis("JSON.GET", "marked"))
+    from_root = path if path.startswith("$") else "$" + "." * (path[0] not in ".[") + path
+    selected = redis("JSON.GET", "marked", from_root)
+    assert cairn("JSON.GET", "marked", from_root) == selected, path
+    server = redis if len(json.loads(selected)) <= redis_values_max else cairn
+    server("JSON.SET", "marked", path, json.dumps(MARK), "XX")
+    return json.loads(server("JSON.GET", "marked"))
 
 
-def has_deleted_each_once(redis, path, reply, after):
-    rest, count = without_marks(mark(redis, path))
+def has_deleted_each_once(servers, path, reply, after):
+    rest, count = without_marks(mark(servers, path))
     return reply == b":%d\r\n" % count and parse(after) == ([rest] if rest else [])
 
 
-def has_cleared_each_once(redis, path, before, reply, after):
-    rest, count = cleared_at_marks(*parse(before), mark(redis, path))
+def has_cleared_each_once(servers, path, before, reply, after):
+    rest, count = cleared_at_marks(*parse(before), mark(servers, path, SAFE_VALUES_MAX))
     return reply == b":%d\r\n" % count and parse(after) == [rest]
 
 
@@ -119,7 +128,7 @@ def has_failed_whole(replies, documents):
     return expected.startswith(b"-") and found == expected and of_redis != of_cairn == before
 
 
-def is_known_difference(redis, command, replies, documents):
+def is_known_difference(servers, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
     name, _, *arguments = command
@@ -137,11 +146,11 @@ def is_known_difference(redis, command, replies, documents):
         # Redis can miss the last digit of a long float. Python reads it exactly.
         or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
         # Redis counts a cleared value twice, and fails at values inside a value that it has cleared.
-        or (is_nested_clear and has_cleared_each_once(redis, arguments[0], before, found, of_cairn))
+        or (is_nested_clear and has_cleared_each_once(servers, arguments[0], before, found, of_cairn))
         # Redis replies for another one of several arrays.
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
         # If a path selects an element twice, Redis also deletes the next one. It can also miscount nested values.
-        or (is_nested_delete and has_deleted_each_once(redis, arguments[0], found, of_cairn))
+        or (is_nested_delete and has_deleted_each_once(servers, arguments[0], found, of_cairn))
     )
 
 
@@ -172,7 +181,8 @@ def compare(cairn, redis, commands, lines):
         if "EXPAND" in command and own == after and sorted(found.split()) == sorted(expected.split()):
             lines.append([protocol, command, None])
             continue
-        is_known = is_known_difference(redis.client, command, (expected, found), (before, after, own))
+        servers = (redis.client, cairn.client)
+        is_known = is_known_difference(servers, command, (expected, found), (before, after, own))
         if not is_known:
             expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
             is_known = has_failed_whole((expected, found), (before, after, own))

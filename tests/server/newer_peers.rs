@@ -48,8 +48,9 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "repl-backlog-disk-size",
         "replica-acks",
         "replica-acks-timeout",
-        "search-default-dialect", // from RediSearch, like the next two
+        "search-default-dialect", // from RediSearch, like the next three
         "search-max-search-results",
+        "search-on-timeout",
         "search-timeout",
     ];
     let own = directives(&Server::start());

@@ -64,7 +64,7 @@ const CALLS: &str = r#"
     EVAL return(1) 1 s; EVAL return(redis.call('get',KEYS[1])) 1 s; EVAL return(redis.call('touch',KEYS[1])) 1 s;
     EVAL_RO return(1) 1 s;"#;
 
-/// The oracle runs without the module for JSON. So these calls have a test of their own.
+/// The oracle runs without the modules. So these calls have tests of their own.
 const JSON_WRITES: &str = r#"
     JSON.SET j $ 1; JSON.SET j n 2; JSON.MSET j n 2; JSON.MERGE j n 2; JSON.DEL j n; JSON.FORGET j n; JSON.CLEAR j;
     JSON.NUMINCRBY j n 1; JSON.NUMMULTBY j n 2; JSON.NUMPOWBY j n 2; JSON.TOGGLE j b; JSON.STRAPPEND j t "\x22x\x22";
@@ -72,6 +72,8 @@ const JSON_WRITES: &str = r#"
 const JSON_READS: &str = "
     JSON.GET j; JSON.MGET j n; JSON.RESP j; JSON.TYPE j; JSON.DEBUG MEMORY j; JSON.STRLEN j t; JSON.ARRINDEX j a 1;
     JSON.ARRLEN j a; JSON.OBJKEYS j; JSON.OBJLEN j";
+const SUGGESTION_WRITES: &str = "FT.SUGADD j c 1; FT.SUGDEL j a";
+const SUGGESTION_READS: &str = "FT.SUGGET j a; FT.SUGLEN j";
 
 const NOT_COMPARED: &[(&str, &str)] = &[
     ("clusterscan", "its key is a cursor"),
@@ -207,9 +209,20 @@ fn commands_use_the_same_keys_for_lrm_as_in_redis_8_beside_valkey() {
 
 #[test]
 fn each_json_command_is_one_use_and_only_writes_count_for_lrm() {
+    assert_one_use(&["JSON.SET", "j", "$", r#"{"n":3,"b":true,"t":"","a":[1,2]}"#], JSON_WRITES, JSON_READS);
+}
+
+#[test]
+fn each_command_for_suggestions_is_one_use_and_only_writes_count_for_lrm() {
+    let create = "redis.call('FT.SUGADD', 'j', 'a', 1) redis.call('FT.SUGADD', 'j', 'b', 1)";
+    assert_one_use(&["EVAL", create, "0"], SUGGESTION_WRITES, SUGGESTION_READS);
+}
+
+/// The command `create` makes the key `j`.
+fn assert_one_use(create: &[&str], writes: &'static str, reads: &'static str) {
     let server = Server::start_with(&["--lfu-log-factor", "0", "--lfu-decay-time", "0"]);
     let mut client = server.client();
-    client.command(&["JSON.SET", "j", "$", r#"{"n":3,"b":true,"t":"","a":[1,2]}"#]);
+    client.command(create);
     let payload = client.run("DUMP j");
     let mut clock_after = |call: &str, policy: &str, field: &str| {
         assert_eq!(client.command(&["CONFIG", "SET", "maxmemory-policy", policy]), Reply::ok());
@@ -218,7 +231,7 @@ fn each_json_command_is_one_use_and_only_writes_count_for_lrm() {
         assert!(!client.run(call).is_error(), "{call}");
         client.command(&["OBJECT", field, "j"]).integer()
     };
-    for (is_write, list) in [(true, JSON_WRITES), (false, JSON_READS)] {
+    for (is_write, list) in [(true, writes), (false, reads)] {
         for call in calls(list) {
             assert_eq!(clock_after(call, "allkeys-lfu", "FREQ"), 201, "{call}");
             assert_eq!(clock_after(call, "allkeys-lrm", "IDLETIME") < 200, is_write, "{call}");
@@ -242,8 +255,10 @@ fn each_command_with_keys_is_compared() {
     assert!(names.len() > 200, "{names:?}");
     names.retain(|name| {
         let start = format!("{} ", name.to_uppercase().replace('|', " "));
-        let has_call =
-            [CALLS, JSON_WRITES, JSON_READS].into_iter().flat_map(calls).any(|call| call.starts_with(&start));
+        let has_call = [CALLS, JSON_WRITES, JSON_READS, SUGGESTION_WRITES, SUGGESTION_READS]
+            .into_iter()
+            .flat_map(calls)
+            .any(|call| call.starts_with(&start));
         has_call == NOT_COMPARED.iter().any(|(other, _)| other == name)
     });
     assert!(names.is_empty(), "these commands must be either in CALLS or in NOT_COMPARED: {names:?}");
