@@ -312,7 +312,7 @@ impl World {
         }
     }
 
-    /// Gives all servers an index, unless they have it. They must be healed.
+    /// Creates the index on each server that lacks it. All faults must have ended.
     pub fn create_index(&mut self) {
         let endpoint =
             clients::send(self.server(self.primary).unwrap(), &["FT._CREATEIFNX i SCHEMA id NUMERIC".into()]);

@@ -1,4 +1,4 @@
-//! The suggestions of FT.SUGADD in an entry. They are always a large collection.
+//! Stores the suggestions of FT.SUGADD in an entry. They always use the form of a large collection.
 
 #![allow(unsafe_code)]
 

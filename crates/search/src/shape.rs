@@ -4,7 +4,7 @@
 //! stored shape  its bounds: west, south, east and north, each as a float with 8 bytes; its well-known text (WKT)
 //! ```
 //! On the sphere, an edge is the shortest way between its ends. It is replaced by many short straight edges, so the same
-//! tests work for both kinds of coordinates.
+//! comparisons work for both kinds of coordinates.
 
 use geo::{BoundingRect, Coord, Geometry, Haversine, InterpolatePoint, LineString, Point, Polygon, Rect};
 use geo::{CoordsIter, Intersects, Relate, Translate, Validation};
@@ -20,13 +20,13 @@ const TEXT_BYTES_MAX: usize = 128 << 10;
 const DIVIDED_CORNERS_MAX: usize = 8000;
 /// The longest straight edge on the sphere, in degrees. Its middle is a few meters away from the true edge.
 const EDGE_DEGREES_MAX: f64 = 0.1;
-/// A very long edge gets longer parts, because a test cannot stop in the middle.
+/// A very long edge gets longer parts, because a comparison of shapes cannot stop in the middle.
 const PARTS_PER_EDGE_MAX: f64 = 128.0;
-/// Larger numbers could overflow in the tests.
+/// Larger coordinates could overflow when two shapes are compared.
 const COORDINATE_MAX: f64 = 1e100;
 const FULL_TURN: f64 = 360.0;
 const BOUNDS_BYTES: usize = 4 * size_of::<f64>();
-/// The work for each corner in a test, in the unit of [`Meter`].
+/// The work for each corner when two shapes are compared, in the unit of [`Meter`].
 const CORNER_WORK: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

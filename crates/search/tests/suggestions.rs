@@ -1,4 +1,4 @@
-//! Random suggestions against a plain list, and scores that Redis has given.
+//! Compares random suggestions with a plain list, and compares scores with those of Redis.
 
 #[allow(dead_code)]
 mod support;

@@ -63,7 +63,7 @@ impl Scan<'_> {
         read: impl FnOnce(&Scan<'_>, &mut SlotAccess<'_, '_>) -> Result<R, Stop>,
     ) -> Result<(R, Option<Box<Remainder>>), Stop> {
         let is_on_worker = matches!(access, SlotAccess::Until(..));
-        // The test of two shapes cannot stop in the middle.
+        // A comparison of two shapes cannot stop in the middle.
         if is_on_worker && selection.may_have_shape(live.definition()) {
             return Err(Stop::Interrupted);
         }
@@ -124,7 +124,7 @@ impl Scan<'_> {
         self.live.definition()
     }
 
-    /// Fails unless the time is over, and the user accepts a part of the results.
+    /// Succeeds only if the time is over and the user accepts partial results.
     pub fn accept_timeout(&self) -> Result<(), Stop> {
         if self.selection.allows_part && self.deadline.is_over() && self.deadline.cut() {
             Ok(())

@@ -47,7 +47,7 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    /// Adds a warning to the reply, if the deadline has cut the query.
+    /// Adds a warning to the reply if the query has stopped at its deadline.
     pub fn after(mut self, deadline: &Deadline) -> Answer {
         if let Answer::Page(Page { is_partial, .. }) | Answer::Table(Table { is_partial, .. }) = &mut self {
             *is_partial = deadline.is_cut();

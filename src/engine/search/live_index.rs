@@ -128,7 +128,7 @@ impl LiveIndex {
         self.stale_mark_count.load(Ordering::SeqCst)
     }
 
-    /// Begins the idle time of a temporary index again.
+    /// Resets the idle time of a temporary index.
     #[inline]
     pub fn note_use(&self) {
         self.note_earlier_use(0);

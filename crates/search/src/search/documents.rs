@@ -6,7 +6,7 @@ use std::ops::Deref;
 use crate::bitmap::ListIndex;
 use crate::segment::{PostingRef, Postings};
 
-/// To look for one document in a list takes as long as to read this many postings.
+/// One lookup of a document costs as much time as reading this many postings.
 pub const POSTINGS_PER_LOOKUP: usize = 20;
 /// A [`ListIndex`] saves time only if its list has at least `1 / DOCUMENTS_PER_MATCH_MAX` of the documents.
 const DOCUMENTS_PER_MATCH_MAX: usize = 512;

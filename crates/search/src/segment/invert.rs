@@ -40,7 +40,7 @@ pub fn invert(definition: &Definition, rows: &StringsBuilder, seed: u64) -> Inve
     Inverted { words, field_sets, lengths, total_length, top_frequencies, fields, payloads: payloads.finish() }
 }
 
-/// Collects one text or none for each document.
+/// Collects at most one text for each document.
 #[derive(Default)]
 struct TextsBuilder {
     texts: StringsBuilder,

@@ -93,7 +93,7 @@ impl Chunk {
         !old.is_empty()
     }
 
-    /// Returns the later entries, if the chunk is too large.
+    /// If the chunk is too large, moves its second half into a new chunk and returns that chunk.
     pub fn split_if_large(&mut self) -> Option<Chunk> {
         let later_starts = self.entries().skip(1).map(|(place, _)| place.start);
         let distance = |start: &usize| start.abs_diff(self.bytes.len() / 2);

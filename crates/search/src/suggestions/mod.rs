@@ -90,7 +90,7 @@ impl Suggestions {
         self.get(text).is_some() && self.replace(text, None)
     }
 
-    /// Returns true if the text has existed.
+    /// Returns true if the text was present.
     fn replace(&mut self, text: &[u8], new: Option<Suggestion<'_>>) -> bool {
         let lower_case = &to_lower_case(text)[..];
         let index = self.last_chunk(|first| first.key() <= (lower_case, text));

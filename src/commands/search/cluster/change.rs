@@ -64,7 +64,7 @@ fn release(engine: &Engine, reports: &Outcomes<Report>, ballot: Version) {
     exchange::commit(engine, reports, &Definitions::default(), ballot);
 }
 
-/// Fails if a node cannot take the plan. Otherwise removes the keys of an index, if the plan asks for that.
+/// Fails if a node cannot apply the plan. Otherwise removes the keys of an index, if the plan asks for that.
 fn check_and_purge(
     engine: &Engine,
     plan: &Plan,
