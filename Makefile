@@ -20,8 +20,8 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
-# A folder with modules, which have no package: rejson.so and redisearch.so of Redis 8.8, rejson-2.so (RedisJSON 2.8)
-# and valkey-json.so.
+# A folder with modules, which have no package: rejson.so and redisearch.so of Redis 8.8, rejson-2.so (RedisJSON 2.8),
+# redisearch-2.so (RediSearch 2.10) and valkey-json.so.
 MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
@@ -145,8 +145,9 @@ json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis
 	tests/modules/json_streams.py $(TEST_SERVER) $(MODULES)
 	tests/modules/json_moves.py $(TEST_SERVER) $(MODULES)
 
-search-oracle: test-build ## Compare queries with RediSearch, and move indexes from Redis and back (MODULES=...)
-	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so and redisearch.so))
+search-oracle: test-build ## Compare queries with RediSearch, and move indexes from Redis and Redis Stack and back (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, redisearch.so, rejson-2.so and redisearch-2.so))
+	@tests/setup.sh modules
 	$(STAGE) 'Search beside Redis'
 	mkdir -p target
 	tests/modules/search_hits.py $(MODULES) >target/search-hits.jsonl

@@ -1,16 +1,20 @@
 #!/usr/bin/env python3
-"""Compares the replies of queries and FT.INFO with Redis 8.8, and moves indexes from Redis to Cairn and back.
+"""Compares the replies of queries and FT.INFO with Redis 8.8. Moves indexes from it and from Redis Stack 7, and back.
 
-    tests/modules/search_commands.py SERVER MODULES        MODULES is a folder with rejson.so and redisearch.so
+    tests/modules/search_commands.py SERVER MODULES
 
+MODULES is a folder with rejson.so and redisearch.so, and with rejson-2.so and redisearch-2.so for Redis Stack.
 `search_hits.py` compares the query language and the scores.
 """
 
 import shlex
 import shutil
+import subprocess
 import sys
+from functools import partial
+from pathlib import Path
 
-from servers import Client, Server, redis_with_search, wait_until
+from servers import Client, Server, redis_stack_with_search, redis_with_search, wait_until
 
 DATA = """
 FT.CREATE gone SCHEMA a TEXT
@@ -146,11 +150,24 @@ def flush_other_database(primary):
     assert client("WAIT", 2, 0) == b"2"
 
 
-def move(what, start_source, start_target):
+def replies_after_fill(start):
+    with start() as server:
+        fill(server.client)
+        return replies(server)
+
+
+def load_append_only_files(what, expected, source, start_target):
+    files = source.folder / "appendonlydir"
+    with start_target(prepare=lambda folder: shutil.copytree(files, folder / files.name)) as target:
+        assert_same(what, expected, target)
+
+
+def move(what, start_source, start_target, expected=None):
+    """Each target must give the `expected` replies. By default, these are the replies of the source."""
     with start_source() as source, start_target() as early, start_target() as late:
         follow(early, source)
         fill(source.client)
-        expected = replies(source)
+        expected = expected or replies(source)
         assert source.client("WAIT", 1, 0) == b"1"
         assert_same(f"{what}: stream", expected, early)
         follow(late, source)
@@ -158,9 +175,13 @@ def move(what, start_source, start_target):
         source.client("SAVE")
         with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
             assert_same(f"{what}: snapshot", expected, target)
-        if (files := source.folder / "appendonlydir").exists():
-            with start_target(prepare=lambda folder: shutil.copytree(files, folder / files.name)) as target:
-                assert_same(f"{what}: append-only files", expected, target)
+        if (source.folder / "appendonlydir").exists():
+            load_append_only_files(f"{what}: append-only files", expected, source, start_target)
+            source.client("BGREWRITEAOF")
+            for field in ("aof_rewrite_scheduled", "aof_rewrite_in_progress"):
+                wait_until("the files are rewritten", lambda field=field: source.client.info(field) == "0")
+            assert source.client.info("aof_last_bgrewrite_status") == "ok"
+            load_append_only_files(f"{what}: rewritten append-only files", expected, source, start_target)
         # Redis drops its indexes here, and Cairn keeps them. Each replica must do the same as its primary.
         if "Cairn to" in what:
             flush_other_database(source)
@@ -175,19 +196,40 @@ def move(what, start_source, start_target):
         assert early.client.raw("FT._LIST") == source.client.raw("FT._LIST")
 
 
+def export(binary, name, start_target, expected):
+    with Server(binary) as cairn:
+        fill(cairn.client)
+        cairn.process.terminate()
+        cairn.process.wait()
+
+        def write_file(folder):
+            tool = Path(binary).with_name("cairn")
+            subprocess.run([tool, "export", cairn.folder, "--rdb", folder / "dump.rdb", "--for", name], check=True)
+
+        with start_target(prepare=write_file) as target:
+            assert_same(f"cairn export for {name}", expected, target)
+
+
 def main():
     binary, modules = sys.argv[1:]
     no_delay = ("--repl-diskless-sync-delay", 0)
+    cairn = partial(Server, binary, *no_delay)
+    redis = partial(redis_with_search, modules, *no_delay)
+    stack = partial(redis_stack_with_search, modules, *no_delay)
+    cairn_replies, stack_replies = replies_after_fill(cairn), replies_after_fill(stack)
+    # In Redis Stack, this score depends on the random order in which FT.CREATE reads the existing keys.
+    for protocol in (2, 3):
+        del stack_replies[protocol, "m 'hello dogs' SCORER TFIDF ADDSCORES SORTBY 1 @n"]
 
-    def cairn(**options):
-        return Server(binary, *no_delay, **options)
-
-    def redis(**options):
-        return redis_with_search(modules, *no_delay, **options)
-
-    move("Redis to Cairn", lambda: redis_with_search(modules, *no_delay, "--appendonly", "yes"), cairn)
+    move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis)
-    print("2 passed, 0 failed")
+    export(binary, "redis8", redis, cairn_replies)
+    # Redis Stack has another default scorer, other counts in FT.AGGREGATE, and fewer fields in FT.INFO.
+    # So each target must reply like a server of its own kind that got the commands from a client.
+    move("Redis Stack to Cairn", partial(stack, "--appendonly", "yes"), cairn, cairn_replies)
+    move("Cairn to Redis Stack", cairn, stack, stack_replies)
+    export(binary, "redis-stack", stack, stack_replies)
+    print("6 passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -115,6 +115,11 @@ def redis_stack(modules, *options, prepare=None):
     return Server(PEERS / "redis7" / "bin" / "redis-server", "--loadmodule", module, *options, prepare=prepare)
 
 
+def redis_stack_with_search(modules, *options, prepare=None):
+    module = Path(modules).resolve() / "redisearch-2.so"
+    return redis_stack(modules, "--loadmodule", module, *options, prepare=prepare)
+
+
 def valkey_with_json(modules, *options, prepare=None):
     module = Path(modules).resolve() / "valkey-json.so"
     return Server(PEERS / "valkey" / "bin" / "valkey-server", "--loadmodule", module, *options, prepare=prepare)
