@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use cairn_json::{Limits, Parsed};
 use cairn_search::{
-    Definition, Dialect, Expression, Index, Query, QueryError, QueryOptions, Row, Scalar, SearchOptions,
+    Definition, Dialect, Expression, Index, Order, Query, QueryError, QueryOptions, Row, Scalar, SearchOptions,
 };
 use support::{BY_SCORE, Random, arguments, new_index, parse, row};
 
@@ -55,6 +55,24 @@ fn a_stopped_search_has_the_hits_of_its_first_segments() {
     let options = SearchOptions { must_stop: &|| calls.replace(calls.get() + 1) > 0, ..BY_SCORE };
     let found = snapshot.search_until_stopped(&query, &options).unwrap();
     assert!(!found.is_complete && found.hits.len() == 10 && (10..20_000).contains(&found.total), "{}", found.total);
+}
+
+#[test]
+fn a_stopped_search_with_an_order_gives_its_hits_their_scores() {
+    let index = new_index("SCHEMA t TEXT NOSTEM SORTABLE", 4);
+    (0..20_000_u16).for_each(|key| _ = index.put(key, &key.to_le_bytes(), &row(&index, &[("t", "x")])));
+    let (snapshot, query, calls) = (index.snapshot().0, parse(&index, "x").unwrap(), Cell::new(0));
+    let score = snapshot.search(&query, &BY_SCORE).unwrap().hits[0].score;
+    // With so many hits, their scores need more work than is left until the next check.
+    let options = SearchOptions {
+        order: Order::Field { field: 0, is_descending: false },
+        count: 20_000,
+        must_stop: &|| calls.replace(calls.get() + 1) > 0,
+        ..BY_SCORE
+    };
+    let found = snapshot.search_until_stopped(&query, &options).unwrap();
+    assert!(!found.is_complete && found.hits.len() == found.total && (1..20_000).contains(&found.total));
+    assert!(score > 0.0 && found.hits.iter().all(|hit| hit.score == score));
 }
 
 #[test]

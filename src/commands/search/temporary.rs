@@ -69,3 +69,6 @@ fn is_idle_on_all_shards(engine: &Engine, live: &LiveIndex) -> bool {
         live.is_idle()
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,14 @@
 //! Tests of the commands for indexes. `tests/server/search.rs` has those that need the pool, files or replicas.
 
+use super::call::{Call, Runner, answer};
+use super::matches::Stop;
+use super::selection::Settings;
+use super::task::Kind;
+use crate::base::clock;
+use crate::config::Config;
+use crate::engine::search::SlotAccess;
 use crate::execution::testing::TestServer;
+use crate::resp::{Protocol, ReplyWriter};
 
 fn run(server: &mut TestServer, line: &str) -> String {
     server.run(line).trim_end().replace("\r\n", " ")
@@ -177,6 +185,36 @@ fn a_cursor_keeps_its_rows_for_one_user() {
     assert!(replies[128].contains("at most 128 cursors"), "{}", replies[128]);
     assert_eq!(words(&mut server, &format!("FT.CURSOR DEL i {}", replies[0].strip_prefix(":3 :").unwrap())), "+OK");
     assert!(words(&mut server, "FT.AGGREGATE i * WITHCURSOR COUNT 1").starts_with(":3"));
+}
+
+#[test]
+fn a_timeout_while_the_values_to_sort_are_read_gives_a_part_only_on_request() {
+    let mut server = server_with_index();
+    (1..=200).for_each(|number| _ = run(&mut server, &format!("HSET d:{number} t red")));
+    assert_eq!(keys(&mut server, "red LIMIT 0 0"), ":200");
+    let search = |allows_part| {
+        let call = Call {
+            settings: Settings { allows_part, ..Settings::of(&Config::default()) },
+            user: Vec::new(),
+            key_patterns: None,
+            protocol: Protocol::Resp3,
+            reads_replicas: false,
+            reply_bytes_max: usize::MAX,
+        };
+        // A query calls this before it reads a key. So each key takes one millisecond.
+        let is_cancelled = &|| {
+            clock::SIMULATED_MS.set(Some(clock::steady_ms() + 1));
+            false
+        };
+        let (engine, mut bytes) = (&server.engine, Vec::new());
+        let runner = &mut Runner { engine, access: SlotAccess::Waiting(&engine.keyspace), is_cancelled };
+        let args: Vec<_> = "FT.SEARCH i red SORTBY t WITHSCORES TIMEOUT 100".split(' ').map(str::as_bytes).collect();
+        let outcome = answer(&call, Kind::Search, runner, &args, &mut ReplyWriter::new(&mut bytes, call.protocol));
+        outcome.map(|()| String::from_utf8(bytes).unwrap()).map_err(Stop::into_error)
+    };
+    assert_eq!(search(false), Err(Stop::Interrupted.into_error()));
+    let part = search(true).unwrap();
+    assert!(part.matches("score\r\n").count() == 10 && part.contains("Timeout limit was reached"), "{part}");
 }
 
 #[test]

@@ -1,0 +1,180 @@
+//! Tests of the removal of temporary indexes. The nodes and the clock belong to the thread of the test.
+
+use std::cell::{Cell, RefCell};
+
+use cairn_search::Version;
+
+use super::{IN_USE, remove_idle_indexes, remove_on_all_shards};
+use crate::base::clock;
+use crate::cluster::ports::ClientAddress;
+use crate::cluster::{Action, ClusterState, Settings};
+use crate::engine::Engine;
+use crate::engine::cluster::ClusterDriver;
+use crate::engine::cluster::bus_outbox::Wake;
+use crate::engine::search::exchange::encode_ballot;
+use crate::engine::search::shards::{PendingReply, ShardError, ShardLinks};
+use crate::execution::CommandResult;
+use crate::execution::testing::TestServer;
+use crate::resp::ReplyError;
+use crate::resp::parser::{self, RequestLimits};
+
+const IDLE_MS: u64 = 60_000;
+/// The port of a node is this number plus its place in [`NODES`].
+const FIRST_PORT: u16 = 7000;
+
+thread_local! {
+    static NODES: RefCell<Vec<TestServer>> = const { RefCell::new(Vec::new()) };
+    /// A subcommand of FT._SHARD. The first node pauses before it sends this subcommand for the first time.
+    static PAUSE_BEFORE: Cell<Option<&'static str>> = const { Cell::new(None) };
+}
+
+/// A network without a bus. It runs each command on its node at once.
+struct Network;
+
+impl ClusterDriver for Network {
+    fn wake(&self, _: Wake) {}
+
+    fn run(&self, _: Vec<Action>) {}
+}
+
+impl ShardLinks for Network {
+    fn send<'a>(&'a self, _: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a> {
+        let mut args = Vec::new();
+        parser::parse(&command, RequestLimits { bulk_bytes_max: 1 << 20, authenticated: true }, &mut args);
+        if PAUSE_BEFORE.get().is_some_and(|subcommand| subcommand.as_bytes() == args[1]) {
+            PAUSE_BEFORE.set(None);
+            use_second_shard_during_a_pause();
+        }
+        let at = usize::from(address.ports.tcp - FIRST_PORT);
+        let reply = match NODES.with_borrow_mut(|nodes| nodes.get_mut(at).map(|node| node.call(&args))).as_deref() {
+            None => Err(ShardError::Unavailable("Background threads reach no node".into())),
+            Some([b'-', error @ .., _, _]) => Err(ShardError::Failed(ReplyError::Bytes(error.to_vec()))),
+            Some(bulk) => Ok(bulk[memchr::memchr(b'\n', bulk).unwrap() + 1..bulk.len() - 2].to_vec()),
+        };
+        Box::new(move |_| reply)
+    }
+
+    fn close_idle(&self) {}
+}
+
+fn pass_time(duration_ms: u64) {
+    clock::SIMULATED_MS.set(Some(clock::steady_ms() + duration_ms));
+}
+
+/// Returns a server with a temporary index `i` that has these keys.
+fn server_with(keys: &[&str]) -> TestServer {
+    // Background jobs have the real time. It must stay behind the time of the test, or they would note later uses.
+    pass_time(if clock::SIMULATED_MS.get().is_none() { 24 * 3_600_000 } else { 0 });
+    let mut server = TestServer::new();
+    assert_eq!(server.run(&format!("FT.CREATE i TEMPORARY {} SCHEMA n NUMERIC", IDLE_MS / 1000)), "+OK\r\n");
+    keys.iter().for_each(|key| assert_eq!(server.run(&format!("HSET {key} n 1")), ":1\r\n"));
+    server
+}
+
+/// Returns one of two primaries. Each has one key in its slots.
+fn primary(number: usize) -> TestServer {
+    let line = |at: usize| {
+        let (port, myself) = (usize::from(FIRST_PORT) + at, if at == number { "myself," } else { "" });
+        let (epoch, slots) = (at + 1, ["0-8191", "8192-16383"][at]);
+        format!("{epoch:040} 127.0.0.1:{port}@1{port} {myself}master - 0 0 {epoch} connected {slots}\n")
+    };
+    let text = line(0) + &line(1) + "vars currentEpoch 2 lastVoteEpoch 0\n";
+    let (server, state) =
+        (server_with(&[["bar", "foo"][number]]), ClusterState::from_config_text(&text, Settings::default(), 1));
+    server.engine.cluster.start(state.unwrap(), Box::new(Network));
+    server.engine.indexes.shards.links.get_or_init(|| Box::new(Network));
+    server
+}
+
+fn start_cluster() {
+    NODES.set(vec![primary(0), primary(1)]);
+}
+
+fn use_second_shard_during_a_pause() {
+    pass_time(IDLE_MS);
+    NODES.with_borrow(|nodes| nodes[1].engine.indexes.find(b"i").unwrap().note_use());
+}
+
+fn remove_from_first_node() -> CommandResult {
+    let engine = NODES.with_borrow(|nodes| nodes[0].engine.clone());
+    remove_on_all_shards(&engine, &engine.indexes.find(b"i").unwrap())
+}
+
+/// Returns the numbers of indexes and of keys.
+fn counts(server: &mut TestServer) -> (usize, usize) {
+    (server.engine.indexes.all().len(), server.run("DBSIZE")[1..].trim_end().parse().unwrap())
+}
+
+fn counts_of_nodes() -> Vec<(usize, usize)> {
+    NODES.with_borrow_mut(|nodes| nodes.iter_mut().map(counts).collect())
+}
+
+#[test]
+fn a_primary_that_wakes_up_keeps_the_keys_of_an_index_that_another_shard_has_used() {
+    start_cluster();
+    use_second_shard_during_a_pause();
+    assert_eq!((remove_from_first_node(), counts_of_nodes()), (Err(IN_USE), vec![(1, 1); 2]));
+
+    // This pause begins after the node has found the index idle on all shards.
+    pass_time(IDLE_MS);
+    PAUSE_BEFORE.set(Some("PREPARE"));
+    assert_eq!((remove_from_first_node(), counts_of_nodes()), (Err(IN_USE), vec![(1, 1); 2]));
+    assert_eq!(PAUSE_BEFORE.get(), None);
+
+    pass_time(IDLE_MS);
+    assert_eq!((remove_from_first_node(), counts_of_nodes()), (Ok(()), vec![(0, 0); 2]));
+    NODES.take();
+}
+
+#[test]
+fn a_shard_that_uses_the_index_after_the_last_check_keeps_its_keys() {
+    start_cluster();
+    pass_time(IDLE_MS);
+    PAUSE_BEFORE.set(Some("PURGE"));
+    assert!(remove_from_first_node().unwrap_err().bytes() == IN_USE.bytes());
+    assert_eq!(counts_of_nodes()[1], (1, 1));
+    NODES.take();
+}
+
+#[test]
+fn a_purge_needs_the_promise_and_with_idle_also_an_idle_index() {
+    let [older, newer] = [1, 2].map(|unix_ms| encode_ballot(Version::default().next(unix_ms, 0)));
+    let prepare = |node: &mut TestServer, ballot: &[u8]| node.call(&[b"FT._SHARD", b"PREPARE", &[0; 8], ballot]);
+    let purge = |node: &mut TestServer, ballot: &[u8], condition: &str| {
+        let reply = node.call(&[b"FT._SHARD", b"PURGE", ballot, b"i", condition.as_bytes()]);
+        (String::from_utf8(reply).unwrap(), counts(node).1)
+    };
+    let other_change = ("-ERR another node has changed the indexes at the same time\r\n".to_owned(), 1);
+    let in_use = ("-ERR the index is not temporary, or it is still in use\r\n".to_owned(), 1);
+    let done = ("$0\r\n\r\n".to_owned(), 0);
+
+    let node = &mut primary(0);
+    assert_eq!(purge(node, &older, "ALWAYS"), other_change);
+    prepare(node, &older);
+    pass_time(IDLE_MS - 1);
+    assert_eq!(purge(node, &older, "IDLE"), in_use);
+    pass_time(IDLE_MS);
+    prepare(node, &newer);
+    assert_eq!(purge(node, &older, "ALWAYS"), other_change);
+    assert_eq!(purge(node, &older, "IDLE"), other_change);
+    assert_eq!(purge(node, &newer, "IDLE"), done);
+
+    let node = &mut primary(0);
+    prepare(node, &older);
+    assert_eq!(purge(node, &older, "IDLE"), in_use);
+    assert_eq!(purge(node, &older, "ALWAYS"), done);
+}
+
+#[test]
+fn a_read_of_a_cursor_is_a_use() {
+    let mut server = server_with(&["a", "b", "c"]);
+    let first = server.run("FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT 1");
+    let id = first.trim_end().rsplit(':').next().unwrap();
+    pass_time(IDLE_MS - 1);
+    assert!(server.run(&format!("FT.CURSOR READ i {id}")).ends_with(&format!(":{id}\r\n")));
+    for (duration_ms, expected) in [(IDLE_MS - 1, (1, 3)), (1, (0, 0))] {
+        pass_time(duration_ms);
+        remove_idle_indexes(&mut server.executor);
+        assert_eq!(counts(&mut server), expected);
+    }
+}
