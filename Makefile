@@ -101,7 +101,7 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 # The filters leave out the tests of sim, replication-peers, cluster-acks and cluster-moves.
 slow-tests: setup-test ## Run the Rust tests that are too slow for make test
 	$(STAGE) 'Slow Rust tests'
-	cargo test --locked --no-fail-fast --lib --test server -- --ignored \
+	cargo test --locked --no-fail-fast --lib --test server --test model --test edges -- --ignored \
 	    --skip simulator:: --skip peers:: --skip cluster_acks --skip atomic_moves
 
 compat: test-build ## Run the test suite of Redis with cairn-server in place of redis-server

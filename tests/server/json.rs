@@ -107,6 +107,7 @@ fn set_large_document(client: &mut Client) {
 
 /// Compares each reply from the pool with the reply in a transaction, which the worker writes itself.
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn long_reads_have_the_same_replies_from_the_pool() {
     let server = Server::start();
     let mut client = server.client();
@@ -278,6 +279,7 @@ fn a_redis_that_follows_a_replica_gets_results_too() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_full_sync_brings_the_result_of_a_write_with_another_meaning() {
     // This Redis 7 stores a hash, but its stream has JSON.SET, like that of Redis Stack.
     let primary = Server::start_redis(&["--repl-diskless-sync-delay", "0", "--rename-command", "HSET", "JSON.SET"]);

@@ -214,6 +214,7 @@ fn a_query_waits_for_a_new_index_and_has_the_same_reply_from_the_pool() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn under_writes_each_key_counts_once_and_each_hit_matches() {
     let server = Server::start();
     let (mut client, is_done) = (server.client(), AtomicBool::new(false));

@@ -93,6 +93,7 @@ fn any_node_has_the_replies_of_a_single_server() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_node_that_was_away_gets_the_changes() {
     // Snapshots alone must keep the versions of the definitions.
     let mut nodes = start_cluster_with("ccc", 3, &["--appendonly", "no"]);
@@ -117,6 +118,7 @@ fn a_node_that_was_away_gets_the_changes() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn changes_on_several_nodes_at_once_are_all_kept() {
     let nodes = start_cluster("ccc", 3);
     fill(&nodes, 10);
@@ -147,6 +149,7 @@ fn nodes_log_in_to_each_other() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_primary_without_indexes_prevents_a_new_one() {
     let nodes = start_cluster("ccr", 3);
     check(&mut nodes[0].server.client(), "FT.CREATE i SCHEMA a TAG => contains \"does not know\"\nFT._LIST => []");

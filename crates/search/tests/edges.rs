@@ -132,15 +132,25 @@ fn an_error_shows_the_place_and_what_to_escape() {
 }
 
 #[test]
-fn queries_past_a_limit_are_refused() {
-    let words: String = (0..2100).map(|number| format!("w{number} ")).collect();
-    let index = index_of("SCHEMA t TEXT NOSTEM", &[&words]);
+fn deep_queries_and_long_patterns_are_refused() {
+    let index = index_of("SCHEMA t TEXT", &[]);
     for (query, expected) in [
         ("(".repeat(1 << 20), "128 levels"),
         ("-".repeat(1 << 20), "128 levels"),
+        (format!("%{}%", "w".repeat(257)), "256 bytes"),
+    ] {
+        assert!(find(&index, &query).starts_with(&format!("The query has more than {expected}")), "{expected}");
+    }
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn queries_with_too_many_words_are_refused() {
+    let words: String = (0..2100).map(|number| format!("w{number} ")).collect();
+    let index = index_of("SCHEMA t TEXT NOSTEM", &[&words]);
+    for (query, expected) in [
         ("w1|".repeat(100_001), "100000 words"),
         (format!("\"{}\"", "w1 ".repeat(100_001)), "100000 words"),
-        (format!("%{}%", "w".repeat(257)), "256 bytes"),
         ("(*)".repeat(100_001), "100000 words"),
         ("w*|".repeat(200) + "w", "400000 matching words"),
     ] {

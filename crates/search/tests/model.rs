@@ -189,7 +189,17 @@ fn change(index: &Index, model: &mut Model, random: &mut Random, key_count: usiz
 
 #[test]
 fn an_index_has_the_matches_of_a_scan() {
-    for mut random in Random::all(8) {
+    compare_with_a_scan(4);
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn many_indexes_have_the_matches_of_a_scan() {
+    compare_with_a_scan(40);
+}
+
+fn compare_with_a_scan(seed_count: u64) {
+    for mut random in Random::all(seed_count) {
         let (index, mut model) = (new_index(DEFINITION, 1 + random.below(3)), Model::new());
         let (key_count, mut number) = ([20, 300, 3000][random.below(3)], 0);
         let mut earlier = (index.snapshot().0, Model::new());
