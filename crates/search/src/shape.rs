@@ -15,6 +15,8 @@ use crate::meter::Meter;
 
 /// The time to check a polygon grows with the square of its corners.
 const CORNERS_MAX: usize = 2000;
+/// The check also compares each pair of holes.
+const HOLES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 128 << 10;
 /// Limit for the corners after the edges on the sphere were divided.
 const DIVIDED_CORNERS_MAX: usize = 8000;
@@ -76,7 +78,7 @@ pub struct Shape {
 
 impl Shape {
     /// What [`Shape::parse`] accepts, for error messages.
-    pub const EXPECTED: &str = "a POINT, or a POLYGON with at most 2000 corners whose edges do not cross";
+    pub const EXPECTED: &str = "a POINT, or a POLYGON with at most 2000 corners and 100 holes whose edges do not cross";
 
     pub fn parse(text: &[u8], coordinates: Coordinates) -> Option<Shape> {
         Shape::read(text, coordinates, Geometry::is_valid)
@@ -90,6 +92,7 @@ impl Shape {
             (is_known("POINT") || is_known("POLYGON")).then(|| Geometry::try_from_wkt_str(text))?.ok()?;
         let [x_max, y_max] = if coordinates == Coordinates::Flat { [COORDINATE_MAX; 2] } else { [180.0, 90.0] };
         if geometry.coords_count() > CORNERS_MAX
+            || matches!(&geometry, Geometry::Polygon(polygon) if polygon.interiors().len() > HOLES_MAX)
             || !geometry.coords_iter().all(|it| it.x.abs() <= x_max && it.y.abs() <= y_max)
         {
             return None;

@@ -43,15 +43,16 @@ enum IfDone {
 pub(super) enum Keys {
     Keep,
     Remove,
-    RemoveIfIdle,
+    /// Removes the keys of a temporary index that is idle.
+    Expire,
 }
 
 pub(super) struct Plan {
     pub changes: Vec<Change>,
     /// The name of an index whose keys must be removed first.
     pub purged: Option<Vec<u8>>,
-    /// True if a shard must keep these keys unless the index is temporary and idle there.
-    pub needs_idle_index: bool,
+    /// True if this index is temporary and idle.
+    pub is_expiry: bool,
     /// The command for the replicas of a single server.
     command: Vec<Vec<u8>>,
     /// The reply, if it is a number.
@@ -61,7 +62,7 @@ pub(super) struct Plan {
 impl Plan {
     fn new(changes: Vec<Change>, name: &str, arguments: &[&[u8]]) -> Plan {
         let command = [name.as_bytes()].iter().chain(arguments).map(|word| word.to_vec()).collect();
-        Plan { changes, purged: None, needs_idle_index: false, command, count: None }
+        Plan { changes, purged: None, is_expiry: false, command, count: None }
     }
 
     /// Returns a plan without changes.
@@ -78,7 +79,7 @@ impl Plan {
     pub fn removal(name: Vec<u8>, keys: Keys) -> Plan {
         let plan =
             Plan::new(vec![(ItemName::Index(name.clone()), None)], "FT._DROPINDEXIFX", &[&name, b"_FORCEKEEPDOCS"]);
-        Plan { purged: (keys != Keys::Keep).then_some(name), needs_idle_index: keys == Keys::RemoveIfIdle, ..plan }
+        Plan { purged: (keys != Keys::Keep).then_some(name), is_expiry: keys == Keys::Expire, ..plan }
     }
 
     fn write_reply(&self, reply: &mut ReplyWriter<'_>) {

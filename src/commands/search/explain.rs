@@ -14,7 +14,9 @@ fn lines(call: &Call, kind: Kind, runner: &Runner<'_, '_>, args: &[&[u8]]) -> Re
     let catalog = runner.engine.catalog.current();
     let known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
     let index = known.find(args[1]).ok_or(NO_INDEX)?;
-    Ok(Task::parse(kind, args, call.settings, index)?.selection().query(&index.definition)?.explain(&index.definition))
+    let task = Task::parse(kind, args, call.settings, index)?;
+    runner.leave_worker_if(task.selection().may_have_shape(&index.definition))?;
+    Ok(task.selection().query(&index.definition)?.explain(&index.definition))
 }
 
 /// FT.EXPLAIN index query [option ...]

@@ -116,6 +116,9 @@ fn collect(
     // Later matches take the place of the hits that no longer match.
     let total = 'ranking: loop {
         let ranking = rank(scan, request, access, if count == 0 { 0 } else { offset + count + 2 * dropped_count })?;
+        if !ranking.hits.is_empty() {
+            scan.extend_if_late()?;
+        }
         for (hit, sort_key) in ranking.hits.iter().skip(offset + written_count + dropped_count) {
             if written_count == count {
                 break;

@@ -133,6 +133,11 @@ impl Scan<'_> {
         }
     }
 
+    /// If the time is over, gives the query time to finish its results. Fails if the query must stop instead.
+    pub fn extend_if_late(&self) -> Result<(), Stop> {
+        if (self.must_stop)() { self.accept_timeout() } else { Ok(()) }
+    }
+
     /// Returns `None` after a timeout that the user accepts.
     pub fn unless_late<T>(&self, outcome: Result<T, Stop>) -> Result<Option<T>, Stop> {
         match outcome {

@@ -96,7 +96,9 @@ impl<'a> Task<'a> {
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::page(scan, request, access)?),
             Task::SpellCheck(check) => Answer::Spellings(check.collect(scan)?),
-            Task::Aggregate(request) => Answer::Table(request.collect(scan, access)?.finish(scan.must_stop)?),
+            Task::Aggregate(request) => {
+                Answer::Table(request.collect(scan, access)?.finish(&|| scan.extend_if_late().is_err())?)
+            }
             Task::TagValues(_, field) => Answer::Tags(
                 scan.matches(None)?.tags(*field, scan.must_stop)?.into_iter().map(<[u8]>::to_vec).collect(),
             ),

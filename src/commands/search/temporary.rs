@@ -17,7 +17,7 @@ use crate::engine::{Engine, Session};
 use crate::execution::{CommandResult, Cx, Executor, RequestBatch};
 use crate::resp::ReplyError;
 
-pub(super) const IN_USE: ReplyError = ReplyError::new("ERR the index is not temporary, or it is still in use");
+const IN_USE: ReplyError = ReplyError::new("ERR the index is not temporary, or it is still in use");
 
 /// If a removal must wait or fails, a later call tries it again.
 pub fn remove_idle_indexes(executor: &mut Executor) {
@@ -58,7 +58,7 @@ fn remove_on_all_shards(engine: &Engine, live: &LiveIndex) -> CommandResult {
     }
     change_on_all_shards(engine, |newest| {
         let is_unchanged = newest.version(&name) == version && !live.is_closed() && is_idle_on_all_shards(engine, live);
-        is_unchanged.then(|| Plan::removal(live.name.clone(), Keys::RemoveIfIdle)).ok_or(IN_USE)
+        is_unchanged.then(|| Plan::removal(live.name.clone(), Keys::Expire)).ok_or(IN_USE)
     })
 }
 

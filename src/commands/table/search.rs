@@ -21,7 +21,7 @@ const fn of_stream(command: CommandSpec) -> CommandSpec {
 
 /// A subcommand with which the nodes of a cluster ask each other.
 const fn of_shard(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
-    CommandSpec { categories: 0, ..row(name, arity, flags | ADMIN | NOSCRIPT | NO_MULTI, handler) }.system()
+    CommandSpec { categories: 0, ..row(name, arity, flags | ADMIN | NOSCRIPT, handler) }.system()
 }
 
 const fn container(name: &'static str, flags: Flags, categories: Categories) -> CommandSpec {
@@ -84,33 +84,34 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.0.0", "Questions between the nodes of a cluster.", "O(1)")
         .system()
         .subcommands(&[
-            of_shard("commit", 4, CHANGES, search::shard_commit).doc(
+            of_shard("commit", 4, CHANGES | NO_MULTI, search::shard_commit).doc(
                 "2.0.0",
                 "Takes the result of a change, if this change has the promise.",
                 "O(N), N: indexes",
             ),
-            of_shard("definitions", 3, 0, search::shard_definitions).doc(
+            of_shard("definitions", 3, NO_MULTI, search::shard_definitions).doc(
                 "2.0.0",
                 "Returns the definitions with their versions.",
                 "O(N), N: indexes",
             ),
-            of_shard("info", 3, 0, search::shard_info).doc("2.0.0", "Returns the figures of this shard.", "O(1)"),
+            of_shard("info", 3, NO_MULTI, search::shard_info).doc("2.0.0", "Returns the figures of this shard.", "O(1)"),
+            // A replica gets this in the same transaction as a flush.
             of_shard("merge", 3, CHANGES, search::shard_merge).doc(
                 "2.0.0",
                 "Takes newer definitions.",
                 "O(N), N: indexes",
             ),
-            of_shard("prepare", 4, 0, search::shard_prepare).doc(
+            of_shard("prepare", 4, NO_MULTI, search::shard_prepare).doc(
                 "2.0.0",
                 "Gives a change a promise, and returns the definitions.",
                 "O(N), N: indexes",
             ),
-            of_shard("purge", 5, CHANGES, search::shard_purge).doc(
+            of_shard("purge", 4, CHANGES | NO_MULTI, search::shard_purge).doc(
                 "2.0.0",
                 "Removes the keys of an index.",
                 "O(N), N: keys",
             ),
-            of_shard("query", -6, READONLY | SCANS_SLOTS, search::shard_query).doc(
+            of_shard("query", -6, READONLY | SCANS_SLOTS | NO_MULTI, search::shard_query).doc(
                 "2.0.0",
                 "Returns the part of this shard for a query.",
                 "O(N), N: matches",

@@ -65,7 +65,9 @@ impl<'a> LockedSlots<'a> {
     pub fn lock_one(&mut self, id: SlotId, keep_waiting: impl FnMut() -> bool) -> bool {
         let Some(guard) = self.keyspace.slot(id).try_lock_while(keep_waiting) else { return false };
         self.has_observers = self.keyspace.has_observers();
-        self.guards = SlotGuards::One(id, guard);
+        debug_assert!(!self.has_any_locked(), "this slot is the first one");
+        // To drop the old value would be a call of a function.
+        std::mem::forget(std::mem::replace(&mut self.guards, SlotGuards::One(id, guard)));
         true
     }
 

@@ -21,20 +21,18 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// Tries to give a promise. Returns the ballot that has the promise afterwards. `now_ms` is from a steady clock.
+    /// Tries to give or extend a promise. Returns the ballot that has it afterwards. `now_ms` is from a steady clock.
     pub fn request(&mut self, ballot: Version, now_ms: u64) -> Version {
-        if ballot > self.ballot && now_ms >= self.lease_end_ms {
+        if ballot == self.ballot || ballot > self.ballot && now_ms >= self.lease_end_ms {
             *self = Promise { ballot, lease_end_ms: now_ms + LEASE_MS };
         }
         self.ballot
     }
 
-    /// Extends the time of a promise. Returns false if this ballot does not have it.
-    pub fn renew(&mut self, ballot: Version, now_ms: u64) -> bool {
-        if ballot == self.ballot {
-            self.lease_end_ms = now_ms + LEASE_MS;
-        }
-        ballot == self.ballot
+    /// Returns true if this ballot has the promise, and its time is not over. Later, the other primaries can have stored
+    /// another change without this one.
+    pub fn is_held_by(&self, ballot: Version, now_ms: u64) -> bool {
+        ballot == self.ballot && now_ms < self.lease_end_ms
     }
 
     /// Ends the change of a ballot. If it returns true, the caller must store the result before the next request.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_search::{Definitions, Version};
 
+use super::shard::OTHER_CHANGE;
 use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::commands::search::define::Plan;
@@ -77,18 +78,32 @@ fn check_and_purge(
         return Err(refusal);
     }
     let Some(name) = &plan.purged else { return Ok(()) };
-    // The index stays until all its keys are gone. So after an error, the user can repeat the command.
     exchange::update(engine, reports, newest).into_values().collect::<Result<(), _>>()?;
-    let (ballot, condition) =
-        (exchange::encode_ballot(ballot), if plan.needs_idle_index { &b"IDLE"[..] } else { b"ALWAYS" });
-    // In the first round, a key can move to a shard that is already done.
-    for _ in 0..2 {
-        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", &ballot, name, condition]));
-        for (node, wait) in reports.keys().map(send).collect::<Vec<_>>() {
-            wait(&|| engine.seems_failed(node))?;
+    let purge = || {
+        let ballot = exchange::encode_ballot(ballot);
+        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", &ballot, name]));
+        let pending: Vec<_> = reports.keys().map(send).collect();
+        pending.into_iter().map(|(node, wait)| wait(&|| engine.seems_failed(node)).map(drop)).collect::<Vec<_>>()
+    };
+    // A second round is needed, because a key can move to a shard that is already done.
+    let first = purge();
+    if plan.is_expiry && first.iter().any(Result::is_ok) {
+        // The index must not stay with a part of its keys. A shard that was too late keeps its keys.
+        purge();
+        if let Some(error) = first.into_iter().find_map(Result::err) {
+            let (name, reason) = (String::from_utf8_lossy(name), ReplyError::from(error));
+            let reason = String::from_utf8_lossy(reason.bytes());
+            tracing::warn!("Some keys of the temporary index {name} stay after its removal: {reason}");
         }
+        return Ok(());
     }
-    Ok(())
+    // The index stays until all its keys are gone. So after an error, the user can repeat the command.
+    first.into_iter().collect::<Result<(), _>>()?;
+    // The first round can take longer than the promises last.
+    for report in exchange::prepare(engine, reports.keys().copied(), newest, ballot).into_values() {
+        (report?.promised == ballot).then_some(()).ok_or(OTHER_CHANGE)?;
+    }
+    Ok(purge().into_iter().collect::<Result<(), _>>()?)
 }
 
 /// Fails unless most primaries have succeeded, and none has replied with an error.

@@ -14,7 +14,6 @@ use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
 use crate::commands::search::scan::Scan;
 use crate::commands::search::task::Task;
-use crate::commands::search::temporary::IN_USE;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::exchange::Report;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
@@ -25,7 +24,9 @@ use crate::types::features::Feature;
 
 /// After this time, a shard reports that it is still building the index.
 const BUILD_WAIT_MS: u64 = 200;
-const OTHER_CHANGE: ReplyError = ReplyError::new("ERR another node has changed the indexes at the same time");
+pub(super) const OTHER_CHANGE: ReplyError =
+    ReplyError::new("ERR another node has changed the indexes at the same time");
+const TOO_LATE: ReplyError = ReplyError::new("TRYAGAIN A shard got the change too late, and has kept its keys");
 
 /// Fails unless the caller may read all keys, because a coordinator sends the queries of all its users.
 fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -82,19 +83,16 @@ pub fn shard_merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// FT._SHARD PURGE ballot index ALWAYS | IDLE: removes the keys of an index.
+/// FT._SHARD PURGE ballot index: removes the keys of an index.
 pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
     let (indexes, ballot) = (&cx.engine().indexes, Decoder::read_all(args[2], Version::decode).ok_or(DAMAGED_MESSAGE)?);
-    // After another change, the name can belong to a new index.
-    let renew = || indexes.shards.promise.lock().renew(ballot, clock::steady_ms());
-    if !renew() {
-        return Err(OTHER_CHANGE);
-    } else if args[4] == b"IDLE" && !indexes.find(args[3]).is_some_and(|live| live.is_idle()) {
-        return Err(IN_USE);
+    // After another change, the name can belong to a new index. A temporary index can be in use again.
+    if !indexes.shards.promise.lock().is_held_by(ballot, clock::steady_ms()) {
+        return Err(TOO_LATE);
     }
     remove_keys(cx, args, args[3])?;
-    renew();
+    indexes.shards.promise.lock().request(ballot, clock::steady_ms());
     cx.reply.bulk(b"");
     Ok(())
 }
