@@ -82,6 +82,9 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
             Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(item) = Item::decode(code) => {
                 unfit.push(format!("{} needs RediSearch", item.name()));
             }
+            Some(Peer::RedisStack) if let Some(item) = Item::decode(code).filter(Item::needs_redis_8) => {
+                unfit.push(format!("{} has a language that needs Redis 8", item.name()));
+            }
             _ if Definitions::is_stored_form(code) => libraries.push(code.as_slice()),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>

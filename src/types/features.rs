@@ -141,7 +141,7 @@ impl Feature {
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
             Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson => "Cairn",
-            Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.8 or later",
+            Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.10 or later",
         }
     }
 

@@ -90,6 +90,9 @@ fn any_node_has_the_replies_of_a_single_server() {
         &mut nodes[1].server.client(),
         "FT.SEARCH a * LIMIT 0 0 => [:60]\nFT.SEARCH a dozen LIMIT 0 0 => [:1]\nFT.DICTDEL extra item01x => :1",
     );
+    // The replica gets the flush and the removal of the indexes in one transaction.
+    check(&mut nodes[0].server.client(), "FLUSHALL\nSET {bar}1 later\nWAIT 1 0 => :1");
+    check(&mut nodes[3].server.client(), "DBSIZE => :1\nFT._LIST => []");
 }
 
 #[test]

@@ -123,6 +123,9 @@ fn run(
         if plan.adds_definition() {
             engine.check_newer_write(Feature::Search, cx.session)?;
         }
+        if plan.changes.iter().any(|(_, item)| item.as_ref().is_some_and(Item::needs_redis_8)) {
+            engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
+        }
         plan.purged.iter().try_for_each(|name| remove_keys(cx, args, name))?;
         if layout.is_some() {
             merge_indexes(
@@ -280,7 +283,8 @@ impl Planner {
             return Err(ReplyError::Text(format!("ERR a server can have at most {INDEXES_MAX} indexes").into()));
         }
         let definition = Arc::new(Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect())?);
-        Plan::store([NamedDefinition::new(args[1].to_vec(), definition)], "FT._CREATEIFNX", &args[1..])
+        let arguments: Vec<&[u8]> = [args[1]].into_iter().chain(definition.arguments.iter().map(Vec::as_slice)).collect();
+        Plan::store([NamedDefinition::new(args[1].to_vec(), definition.clone())], "FT._CREATEIFNX", &arguments)
     }
 
     fn alter(&self, indexes: &Definitions, args: &[&[u8]]) -> Outcome {
@@ -297,7 +301,9 @@ impl Planner {
             Err(error @ DefinitionError::DuplicateField(_)) => return self.done(error.into()),
             definition => Arc::new(definition?),
         };
-        Plan::store([NamedDefinition { definition, ..old }], "FT._ALTERIFNX", &args[1..])
+        let added = definition.arguments[definition.arguments.len() - fields.len()..].iter().map(Vec::as_slice);
+        let arguments: Vec<&[u8]> = args[1..args.len() - fields.len()].iter().copied().chain(added).collect();
+        Plan::store([NamedDefinition { definition: definition.clone(), ..old }], "FT._ALTERIFNX", &arguments)
     }
 
     fn remove(&self, indexes: &Definitions, args: &[&[u8]], by_default: Keys) -> Outcome {

@@ -149,8 +149,11 @@ pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveRea
 
 /// Fails if the replicas cannot load a library or an index.
 pub(super) fn check_catalog(engine: &Engine, full_sync: &FullSync, catalog: &Catalog) -> io::Result<()> {
-    if let Some(item) = catalog.indexes.items().next().filter(|_| full_sync.content.missing.contains(Feature::Search)) {
-        return Err(refuse(engine, &item.name().to_string(), Feature::Search));
+    for item in catalog.indexes.items() {
+        let mut needed = [Feature::Search].into_iter().chain(item.needs_redis_8().then_some(Feature::Redis8Commands));
+        if let Some(feature) = needed.find(|feature| full_sync.content.missing.contains(*feature)) {
+            return Err(refuse(engine, &item.name().to_string(), feature));
+        }
     }
     catalog.libraries().try_for_each(|library| match library.code.feature {
         Some(feature) if full_sync.content.missing.contains(feature) => {

@@ -67,6 +67,11 @@ impl Item {
         }
     }
 
+    /// Returns true if Redis Stack cannot load the item.
+    pub fn needs_redis_8(&self) -> bool {
+        matches!(self, Item::Index(index) if index.definition.language.name() == "tagalog")
+    }
+
     /// Returns the commands that create the item. An index begins with the command `create`.
     pub fn commands<'a>(&'a self, create: &'a str) -> Vec<Vec<&'a [u8]>> {
         let command = |name: &'a str, first: &'a [u8], rest: &mut dyn Iterator<Item = &'a Vec<u8>>| {

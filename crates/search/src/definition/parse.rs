@@ -1,4 +1,5 @@
-//! Parses the arguments of FT.CREATE. The options of a field can have any order.
+//! Parses the arguments of FT.CREATE. The options of a field can have any order. The definition keeps its arguments in
+//! a form that each release of Redis accepts, because replicas get them.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,11 @@ struct Arguments<'a>(&'a [Vec<u8>]);
 impl<'a> Arguments<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         self.0.split_off_first().map(Vec::as_slice)
+    }
+
+    /// Returns the arguments that were taken since `start` was the rest.
+    fn taken_since(&self, start: &'a [Vec<u8>]) -> &'a [Vec<u8>] {
+        &start[..start.len() - self.0.len()]
     }
 
     /// Takes the next argument if it is this word.
@@ -54,6 +60,14 @@ impl<'a> Arguments<'a> {
 impl Definition {
     /// `arguments` follow the name of the index.
     pub fn parse(arguments: Vec<Vec<u8>>) -> Result<Definition, Error> {
+        let definition = Definition::parse_and_reorder(&arguments)?;
+        // In the new order, a field with the name of an option can get another meaning.
+        let is_same = definition.arguments == arguments
+            || Definition::parse_and_reorder(&definition.arguments).is_ok_and(|again| again == definition);
+        Ok(if is_same { definition } else { Definition { arguments, ..definition } })
+    }
+
+    fn parse_and_reorder(arguments: &[Vec<u8>]) -> Result<Definition, Error> {
         let mut definition = Definition {
             arguments: Vec::new(),
             key_type: KeyType::default(),
@@ -71,10 +85,16 @@ impl Definition {
             idle_seconds_max: None,
             fields: Vec::new(),
         };
-        let mut rest = Arguments(&arguments);
+        let mut rest = Arguments(arguments);
         while !rest.skip("SCHEMA") {
-            definition.parse_option(&mut rest)?;
+            // This option has no effect here, and Redis Stack refuses it.
+            if rest.option("INDEXALL", Some)?.is_none() {
+                let start = rest.0;
+                definition.parse_option(&mut rest)?;
+                definition.arguments.extend_from_slice(rest.taken_since(start));
+            }
         }
+        definition.arguments.push(b"SCHEMA".to_vec());
         while let Some(identifier) = rest.next() {
             definition.parse_field(identifier, &mut rest)?;
         }
@@ -85,7 +105,7 @@ impl Definition {
             definition.prefixes.push(Vec::new());
         }
         definition.check_paths()?;
-        Ok(Definition { arguments, ..definition })
+        Ok(definition)
     }
 
     /// Returns the definition after FT.ALTER. `fields` follow its word ADD.
@@ -114,7 +134,7 @@ impl Definition {
         };
         let score = |text| parse_number(text).filter(|score| (0.0..=1.0).contains(score));
         let name = |text: &[u8]| Some(text.to_vec());
-        let seconds = |text| parse_count(text).filter(|seconds| (1..=u32::MAX as usize).contains(seconds));
+        let seconds = |text| str::from_utf8(text).ok()?.parse::<i64>().ok().filter(|it| *it <= u32::MAX.into());
         if let Some(key_type) = rest.option("ON", key_type)? {
             self.key_type = key_type;
         } else if let Some(prefixes) = rest.list("PREFIX")? {
@@ -137,14 +157,14 @@ impl Definition {
             }
             self.stop_words = Some(words.iter().map(|word| to_lower_case(word)).collect());
         } else if let Some(seconds) = rest.option("TEMPORARY", seconds)? {
-            self.idle_seconds_max = Some(seconds as u64);
+            self.idle_seconds_max = (seconds > 0).then_some(seconds as u64);
         } else if rest.skip("NOOFFSETS") {
             self.has_positions = false;
         } else if rest.skip("NOFIELDS") {
             self.tells_fields_apart = false;
         } else if let Some(hint) = HINTS.into_iter().find(|word| rest.skip(word)) {
             self.hints.insert(hint);
-        } else if !rest.skip("ASYNC") && rest.option("INDEXALL", Some)?.is_none() {
+        } else if !rest.skip("ASYNC") {
             return Err(rest.next().map_or(Error::NoSchema, |word| Error::UnknownArgument(word.into())));
         }
         Ok(())
@@ -174,6 +194,7 @@ impl Definition {
     }
 
     fn parse_field(&mut self, identifier: &[u8], rest: &mut Arguments<'_>) -> Result<(), Error> {
+        let start = rest.0;
         let name = rest.option("AS", Some)?.unwrap_or(identifier);
         if self.fields.len() == FIELDS_MAX {
             return Err(Error::TooMany(FIELDS_MAX, "fields"));
@@ -190,7 +211,17 @@ impl Definition {
             indexes_missing: false,
             has_suffix_hint: false,
         };
-        while field.parse_option(rest)? {}
+        let mut parts = vec![rest.taken_since(start)];
+        while let start = rest.0
+            && field.parse_option(rest)?
+        {
+            parts.push(rest.taken_since(start));
+        }
+        // Redis needs these options last, in this order.
+        let place = |word: &[u8]| ["SORTABLE", "NOINDEX"].iter().position(|last| word.eq_ignore_ascii_case(last.as_bytes()));
+        parts[1..].sort_by_key(|option| place(&option[0]));
+        self.arguments.push(identifier.to_vec());
+        self.arguments.extend(parts.concat());
         if field.indexes_missing && !field.is_indexed {
             return Err(Error::Conflict("NOINDEX", "INDEXMISSING"));
         }
