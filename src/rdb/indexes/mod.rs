@@ -8,7 +8,7 @@
 //!        for TEXT its number and its weight; for TAG its flags and its separator;
 //!        for GEOSHAPE 0 if it is flat, or 1
 //! rule   HASH or JSON; a count; prefixes; for each of filter, language field, score field and payload field 1 and its
-//!        text, or 0; score; language; from version 25 on INDEXALL
+//!        text, or 0; score; language; from version 24 on INDEXALL
 //! scdtype00  2, which means "after the keys"; a count; for each dictionary its name, a count, and words, each with 1.0
 //! ```
 //! All texts except stop words and separators end with a zero byte.
@@ -30,7 +30,7 @@ const NAME: &[u8; 9] = b"ft_index0";
 /// RediSearch 2.8 and all later releases read this version.
 const WRITTEN_VERSION: u8 = 23;
 const READ_VERSIONS: RangeInclusive<u8> = 18..=26;
-const VERSION_WITH_INDEX_ALL: u8 = 25;
+const VERSION_WITH_INDEX_ALL: u8 = 24;
 const DICTIONARIES_NAME: &[u8; 9] = b"scdtype00";
 const DICTIONARIES_VERSION: u8 = 1;
 const BEFORE_KEYS: u64 = 1;

@@ -24,8 +24,8 @@ const FIRST_PORT: u16 = 7000;
 
 thread_local! {
     static NODES: RefCell<Vec<TestServer>> = const { RefCell::new(Vec::new()) };
-    /// A subcommand of FT._SHARD. The first node pauses before it sends this subcommand for the first time.
-    static PAUSE_BEFORE: Cell<Option<&'static str>> = const { Cell::new(None) };
+    /// A subcommand of FT._SHARD, and a node. The first node pauses before it sends it there for the first time.
+    static PAUSE_BEFORE: Cell<Option<(&'static str, usize)>> = const { Cell::new(None) };
 }
 
 /// A network without a bus. It runs each command on its node at once.
@@ -41,11 +41,11 @@ impl ShardLinks for Network {
     fn send<'a>(&'a self, _: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a> {
         let mut args = Vec::new();
         parser::parse(&command, RequestLimits { bulk_bytes_max: 1 << 20, authenticated: true }, &mut args);
-        if PAUSE_BEFORE.get().is_some_and(|subcommand| subcommand.as_bytes() == args[1]) {
+        let at = usize::from(address.ports.tcp - FIRST_PORT);
+        if PAUSE_BEFORE.get().is_some_and(|(subcommand, node)| subcommand.as_bytes() == args[1] && node == at) {
             PAUSE_BEFORE.set(None);
             use_second_shard_during_a_pause();
         }
-        let at = usize::from(address.ports.tcp - FIRST_PORT);
         let reply = match NODES.with_borrow_mut(|nodes| nodes.get_mut(at).map(|node| node.call(&args))).as_deref() {
             None => Err(ShardError::Unavailable("Background threads reach no node".into())),
             Some([b'-', error @ .., _, _]) => Err(ShardError::Failed(ReplyError::Bytes(error.to_vec()))),
@@ -117,7 +117,7 @@ fn a_primary_that_wakes_up_keeps_the_keys_of_an_index_that_another_shard_has_use
 
     // This pause begins after the node has found the index idle on all shards.
     pass_time(IDLE_MS);
-    PAUSE_BEFORE.set(Some("PREPARE"));
+    PAUSE_BEFORE.set(Some(("PREPARE", 0)));
     assert_eq!((remove_from_first_node(), counts_of_nodes()), (Err(IN_USE), vec![(1, 1); 2]));
     assert_eq!(PAUSE_BEFORE.get(), None);
 
@@ -127,42 +127,33 @@ fn a_primary_that_wakes_up_keeps_the_keys_of_an_index_that_another_shard_has_use
 }
 
 #[test]
-fn a_shard_that_uses_the_index_after_the_last_check_keeps_its_keys() {
-    start_cluster();
-    pass_time(IDLE_MS);
-    PAUSE_BEFORE.set(Some("PURGE"));
-    assert!(remove_from_first_node().unwrap_err().bytes() == IN_USE.bytes());
-    assert_eq!(counts_of_nodes()[1], (1, 1));
-    NODES.take();
+fn after_a_pause_the_index_stays_with_all_its_keys_or_it_is_removed() {
+    for (node, is_removed, expected) in [(0, false, [(1, 1), (1, 1)]), (1, true, [(0, 0), (0, 1)])] {
+        start_cluster();
+        pass_time(IDLE_MS);
+        PAUSE_BEFORE.set(Some(("PURGE", node)));
+        assert_eq!((remove_from_first_node().is_ok(), counts_of_nodes()), (is_removed, expected.to_vec()));
+        NODES.take();
+    }
 }
 
 #[test]
-fn a_purge_needs_the_promise_and_with_idle_also_an_idle_index() {
+fn a_purge_needs_a_promise_whose_time_is_not_over() {
     let [older, newer] = [1, 2].map(|unix_ms| encode_ballot(Version::default().next(unix_ms, 0)));
     let prepare = |node: &mut TestServer, ballot: &[u8]| node.call(&[b"FT._SHARD", b"PREPARE", &[0; 8], ballot]);
-    let purge = |node: &mut TestServer, ballot: &[u8], condition: &str| {
-        let reply = node.call(&[b"FT._SHARD", b"PURGE", ballot, b"i", condition.as_bytes()]);
-        (String::from_utf8(reply).unwrap(), counts(node).1)
+    let purge = |node: &mut TestServer, ballot: &[u8]| {
+        (node.call(&[b"FT._SHARD", b"PURGE", ballot, b"i"]).starts_with(b"-TRYAGAIN"), counts(node).1)
     };
-    let other_change = ("-ERR another node has changed the indexes at the same time\r\n".to_owned(), 1);
-    let in_use = ("-ERR the index is not temporary, or it is still in use\r\n".to_owned(), 1);
-    let done = ("$0\r\n\r\n".to_owned(), 0);
-
-    let node = &mut primary(0);
-    assert_eq!(purge(node, &older, "ALWAYS"), other_change);
+    let (node, refused) = (&mut primary(0), (true, 1));
+    assert_eq!(purge(node, &older), refused);
     prepare(node, &older);
-    pass_time(IDLE_MS - 1);
-    assert_eq!(purge(node, &older, "IDLE"), in_use);
+    pass_time(IDLE_MS);
+    assert_eq!(purge(node, &older), refused);
+    prepare(node, &newer);
+    assert_eq!(purge(node, &older), refused);
     pass_time(IDLE_MS);
     prepare(node, &newer);
-    assert_eq!(purge(node, &older, "ALWAYS"), other_change);
-    assert_eq!(purge(node, &older, "IDLE"), other_change);
-    assert_eq!(purge(node, &newer, "IDLE"), done);
-
-    let node = &mut primary(0);
-    prepare(node, &older);
-    assert_eq!(purge(node, &older, "IDLE"), in_use);
-    assert_eq!(purge(node, &older, "ALWAYS"), done);
+    assert_eq!(purge(node, &newer), (false, 0));
 }
 
 #[test]
