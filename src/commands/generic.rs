@@ -27,7 +27,8 @@ use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
-use crate::store::{Db, DbIndex, Entry};
+use crate::store::{Db, DbIndex, Entry, ValueType};
+use crate::types::features::Feature;
 
 const SAME_OBJECT: ReplyError = ReplyError::new("ERR source and destination objects are the same");
 
@@ -221,8 +222,11 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(entry) if replace || !taken => Some(entry.clone_with_key(to, access)),
         _ => None,
     };
-    if copied.is_some() {
+    if let Some(copied) = &copied {
         cx.keyspace.effect = copy_effect(cx, args, db)?;
+        if matches!(copied.view().value_type(), ValueType::Suggestions | ValueType::VectorSet) {
+            cx.engine().on_newer_write(Feature::OwnWrites);
+        }
     }
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {

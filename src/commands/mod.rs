@@ -17,6 +17,7 @@ mod set;
 mod stream;
 mod string;
 mod table;
+mod vector_set;
 mod zset;
 
 /// Registers the command table with [`crate::execution`]. Every program must call this first.

@@ -371,7 +371,8 @@ mod tests {
                     Feature::Redis8Commands,
                     Feature::Json,
                     Feature::Search,
-                    Feature::DeepJson
+                    Feature::DeepJson,
+                    Feature::VectorSets
                 ]
                 .into_iter()
                 .collect()

@@ -12,14 +12,13 @@ pub struct Module {
 
 pub const JSON: Module = Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"] };
 pub const SEARCH: Module = Module { name: "search", version: 80800, files: &["redisearch.so"] };
-pub const BUILT_IN: &[Module] = &[JSON, SEARCH];
+pub const VECTOR_SET: Module = Module { name: "vectorset", version: 1, files: &["vset.so"] };
+pub const BUILT_IN: &[Module] = &[JSON, SEARCH, VECTOR_SET];
 
 const DIRECTIVE_PREFIXES: [&str; 4] = ["bf-", "cf-", "search-", "ts-"];
 const CATEGORIES: &str = "bloom cms cuckoo tdigest timeseries topk";
 /// What comes before the dot in the name of a command.
 const COMMAND_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
-const VECTOR_SET_COMMANDS: &str =
-    "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
 /// Returns true if Cairn has the module of this library.
 pub(super) fn is_built_in(path: &[u8]) -> bool {
@@ -39,6 +38,6 @@ pub fn is_acl_name(name: &[u8]) -> bool {
     match (name, name.iter().position(|byte| *byte == b'.')) {
         ([b'@', category @ ..], _) => has(CATEGORIES, category),
         (_, Some(dot)) => has(COMMAND_PREFIXES, &name[..dot]) && name[dot + 1..].iter().all(is_in_name),
-        (_, None) => has(VECTOR_SET_COMMANDS, name),
+        (_, None) => false,
     }
 }

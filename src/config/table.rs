@@ -804,7 +804,7 @@ section "Encodings" {
     array_sparse_kmin: u32 = 5, "array-sparse-kmin", Integer(0, 256), [MUTABLE], NO_SLICES;
     /// Search vector sets in the main thread.
     vset_force_single_threaded_execution: bool = false, "vset-force-single-threaded-execution", Bool, [MUTABLE],
-        NoEffect("Cairn has no vector sets.");
+        NoEffect("Cairn chooses the thread of a search by its cost.");
 }
 
 section "Defragmentation" {

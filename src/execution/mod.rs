@@ -42,6 +42,7 @@ pub mod statistics;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
 pub mod transactions;
+mod unlocked;
 
 pub use context::{CommandResult, Cx, Handler};
 pub use dispatch::Executor;

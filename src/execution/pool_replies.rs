@@ -1,10 +1,12 @@
 //! Lets the pool (`engine/pool.rs`) write the reply to a long read, while the worker serves its other clients.
 
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::context::{CommandResult, Cx};
-use crate::base::clock;
+use crate::base::time_slice::{self, TimeSlice};
+use crate::base::{clock, memory};
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
 use crate::engine::pool::{Pool, PoolCall, PoolOutcome};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -30,6 +32,26 @@ impl Cx<'_> {
         write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]]) -> CommandResult + Send + 'static,
     ) {
         self.reply_from(&self.engine().pool, args, write);
+    }
+
+    /// Like [`Cx::reply_from`], for a long calculation. `write` must call its last argument regularly, and stop if it
+    /// returns true. The memory of `write` causes no evictions.
+    pub fn reply_from_query(
+        &mut self,
+        pool: &Pool,
+        args: &[&[u8]],
+        write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]], &dyn Fn() -> bool) -> CommandResult + Send + 'static,
+    ) {
+        let client = self.session.handle.clone();
+        self.reply_from(pool, args, move |reply, args| {
+            // The query yields regularly, so that workers get the core. Short time slices keep its share of CPU time.
+            let (_, time_slice) = (time_slice::use_short_slices(), RefCell::new(TimeSlice::start()));
+            let is_cancelled = &|| {
+                time_slice.borrow_mut().yield_if_due();
+                client.is_killed()
+            };
+            memory::run_job(|| write(reply, args, is_cancelled))
+        });
     }
 
     /// Like [`Cx::reply_from_pool`], with another pool.

@@ -5,7 +5,9 @@ use super::effects::reserve_log_space;
 use crate::engine::propagation::effect::EffectCommand;
 use crate::resp::ReplyError;
 use crate::store::{DbIndex, EntryRef};
+use crate::types::features::Feature;
 use crate::types::rebuild::emit_rebuild_commands;
+use crate::types::vector_set::LOAD_COMMAND;
 
 /// Returns the commands that rebuild an entry under the name `key` in database `db`. They are propagated when a value
 /// is copied or moved to another slot.
@@ -29,6 +31,9 @@ pub fn prepare_rebuild_effect(
     }
     let commands = rebuild_effect(entry, db, key);
     reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
+    if commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND)) {
+        cx.engine().on_newer_write(Feature::OwnWrites);
+    }
     Ok(commands)
 }
 

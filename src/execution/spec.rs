@@ -187,6 +187,7 @@ pub enum CommandGroup {
     Stream,
     String,
     Transactions,
+    VectorSet,
 }
 
 impl CommandGroup {
@@ -195,6 +196,7 @@ impl CommandGroup {
         match self {
             CommandGroup::Json => Some(&modules::JSON),
             CommandGroup::Search => Some(&modules::SEARCH),
+            CommandGroup::VectorSet => Some(&modules::VECTOR_SET),
             _ => None,
         }
     }
@@ -209,7 +211,7 @@ impl CommandGroup {
             CommandGroup::Geo => "geo",
             CommandGroup::Hash => "hash",
             CommandGroup::HyperLogLog => "hyperloglog",
-            CommandGroup::Json | CommandGroup::Search => "module",
+            CommandGroup::Json | CommandGroup::Search | CommandGroup::VectorSet => "module",
             CommandGroup::List => "list",
             CommandGroup::PubSub => "pubsub",
             CommandGroup::Scripting => "scripting",

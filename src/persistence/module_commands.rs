@@ -9,9 +9,6 @@ use crate::execution::CommandLookup;
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::{DbIndex, Keyspace};
 
-/// The writes of vector sets. The commands of other modules begin with a prefix and a dot, such as `BF.ADD`.
-const VECTOR_SET_WRITES: [&[u8]; 3] = [b"VADD", b"VREM", b"VSETATTR"];
-
 /// The commands that must run instead of a command of the file.
 type Replacement = Vec<Vec<Vec<u8>>>;
 
@@ -142,12 +139,9 @@ pub(super) fn log_left_out_key(module: &str, key: &[u8]) {
     tracing::warn!("The key \"{}\" of the module {module} is left out.", user_data::shown(key));
 }
 
-/// Returns the module of a command that Cairn lacks, or `None` if the name shows no module.
+/// Returns the module of a command that Cairn lacks, such as `BF` for `BF.ADD`. Returns `None` for a name without a dot.
 fn module_of(name: &[u8]) -> Option<String> {
     let name = name.to_ascii_uppercase();
-    if VECTOR_SET_WRITES.contains(&name.as_slice()) {
-        return Some("vectorset".into());
-    }
     memchr::memchr(b'.', &name).map(|dot| name[..dot].escape_ascii().to_string())
 }
 

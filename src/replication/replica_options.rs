@@ -23,6 +23,8 @@ pub const JSON_CAPABILITY: &str = "cairn-json";
 pub const JSON_RESULTS_OPTION: &[u8] = b"json-results";
 /// A Cairn that has indexes announces this capability.
 pub const SEARCH_CAPABILITY: &str = "cairn-search";
+/// A Cairn that has vector sets announces this capability.
+pub const VECTOR_SET_CAPABILITY: &str = "cairn-vector-sets";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,7 @@ pub struct ReplicaOptions {
     pub supports_slot_copy: bool,
     pub supports_json: bool,
     pub supports_search: bool,
+    pub supports_vector_sets: bool,
     /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
@@ -103,6 +106,7 @@ impl ReplicaOptions {
                 word if word == slot_copy::CAPABILITY.as_bytes() => self.supports_slot_copy = true,
                 word if word == JSON_CAPABILITY.as_bytes() => self.supports_json = true,
                 word if word == SEARCH_CAPABILITY.as_bytes() => self.supports_search = true,
+                word if word == VECTOR_SET_CAPABILITY.as_bytes() => self.supports_vector_sets = true,
                 // Cairn does not need other capabilities.
                 _ => {}
             },
@@ -155,8 +159,12 @@ impl ReplicaOptions {
     fn shows_lack_of(&self, feature: Feature) -> bool {
         if self.supports_slot_copy {
             // An older Cairn would stop at the first such write, and could no longer take over.
-            let is_json = matches!(feature, Feature::Json | Feature::DeepJson);
-            let lacks = is_json && !self.supports_json || feature == Feature::Search && !self.supports_search;
+            let lacks = match feature {
+                Feature::Json | Feature::DeepJson => !self.supports_json,
+                Feature::Search => !self.supports_search,
+                Feature::VectorSets => !self.supports_vector_sets,
+                _ => false,
+            };
             return lacks && self.supports_psync2 && !self.rdb_only;
         }
         self.skips_unknown_commands()
@@ -170,9 +178,10 @@ impl ReplicaOptions {
                 // The module of Valkey gives some writes another meaning.
                 Feature::Json => self.has_version,
                 // `on_probe` decides these, because they matter only if the replica has the module.
-                Feature::JsonPaths | Feature::IndexVersions => false,
+                Feature::JsonPaths | Feature::IndexVersions | Feature::OwnWrites => false,
                 // The module of Valkey has other commands and another format.
                 Feature::Search => self.has_version,
+                Feature::VectorSets => self.has_version,
                 Feature::DeepJson => true,
             }
     }
@@ -182,11 +191,16 @@ impl ReplicaOptions {
         self.skips_unknown_commands() && !self.has_version && self.has_sent_port
     }
 
-    /// Records the features that the probe has found missing. A Redis that has JSON still lacks
-    /// [`Feature::JsonPaths`], and one that has indexes lacks [`Feature::IndexVersions`].
+    /// Records the features that the probe has found missing. A Redis that has a module still lacks some of the writes
+    /// that Cairn has for it.
     pub fn on_probe(&mut self, missing: Features) {
         self.rdb_content.missing.0 |= missing.0;
-        for (module, part) in [(Feature::Json, Feature::JsonPaths), (Feature::Search, Feature::IndexVersions)] {
+        for (module, part) in [
+            (Feature::Json, Feature::JsonPaths),
+            (Feature::Search, Feature::IndexVersions),
+            (Feature::Search, Feature::OwnWrites),
+            (Feature::VectorSets, Feature::OwnWrites),
+        ] {
             if !missing.contains(module) {
                 self.rdb_content.missing.0 |= part.bit();
             }

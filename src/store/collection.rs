@@ -24,10 +24,11 @@ pub enum ValueType {
     Array = 6,
     Json = 7,
     Suggestions = 8,
+    VectorSet = 9,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 9] = [
+    pub const ALL: [ValueType; 10] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -37,6 +38,7 @@ impl ValueType {
         ValueType::Array,
         ValueType::Json,
         ValueType::Suggestions,
+        ValueType::VectorSet,
     ];
 }
 

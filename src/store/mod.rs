@@ -50,6 +50,7 @@ pub mod stream;
 pub mod suggestions;
 mod value_facts;
 pub mod value_reader;
+pub mod vector_set;
 pub mod zset;
 
 pub use buckets::{PrefetchRange, SearchStep};

@@ -72,6 +72,12 @@ pub enum Item<'a> {
         score: f32,
         payload: &'a [u8],
     },
+    /// The elements of a vector set from the node `first` up to the node `end`.
+    Vectors {
+        content: &'a cairn_vector::Content,
+        first: u32,
+        end: u32,
+    },
     /// Bytes that a [`Snapshot`] has encoded for RDB data.
     Bytes(&'a [u8]),
     /// The name of a command from a [`Snapshot`], and its arguments after the key.

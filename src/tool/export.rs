@@ -47,8 +47,8 @@ pub struct ExportArguments {
 enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
-    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8. JSON documents need RedisJSON,
-    /// and indexes RediSearch
+    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8, and vector sets 8.0. JSON
+    /// documents need RedisJSON, and indexes RediSearch
     Redis8,
     /// Valkey 9 and later
     Valkey,
@@ -112,7 +112,11 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
         }
         Some(Peer::Redis8) => {
             file.writer().leaves_out = |db, entry| {
-                why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Redis8Data, Feature::Json, Feature::Search])
+                why_unfit(
+                    db,
+                    entry,
+                    &[Feature::FieldExpiry, Feature::Redis8Data, Feature::Json, Feature::Search, Feature::VectorSets],
+                )
             }
         }
         None => {}

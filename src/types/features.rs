@@ -20,10 +20,13 @@ pub enum Feature {
     Search,
     IndexVersions,
     DeepJson,
+    VectorSets,
+    /// Writes for the values of modules that Redis cannot run, such as COPY.
+    OwnWrites,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 11] = [
+    pub const ALL: [Feature; 13] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -35,6 +38,8 @@ impl Feature {
         Feature::Search,
         Feature::IndexVersions,
         Feature::DeepJson,
+        Feature::VectorSets,
+        Feature::OwnWrites,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -74,7 +79,12 @@ impl Feature {
             Feature::FieldExpiry => Some("HPEXPIREAT"),
             Feature::Hsetex => Some("HSETEX"),
             Feature::Redis8Data => Some("XNACK"),
-            Feature::LuaServerName | Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson => None,
+            Feature::LuaServerName
+            | Feature::JsonPaths
+            | Feature::IndexVersions
+            | Feature::DeepJson
+            | Feature::OwnWrites => None,
+            Feature::VectorSets => Some("VADD"),
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -93,7 +103,9 @@ impl Feature {
             | Feature::JsonPaths
             | Feature::Search
             | Feature::IndexVersions
-            | Feature::DeepJson => None,
+            | Feature::DeepJson
+            | Feature::VectorSets
+            | Feature::OwnWrites => None,
         }
     }
 
@@ -111,6 +123,8 @@ impl Feature {
             Feature::Search => "search",
             Feature::IndexVersions => "index-versions",
             Feature::DeepJson => "deep-values",
+            Feature::VectorSets => "vector-sets",
+            Feature::OwnWrites => "own-writes",
         }
     }
 
@@ -127,6 +141,8 @@ impl Feature {
             Feature::Search => "indexes or suggestions",
             Feature::IndexVersions => "the versions of indexes in a cluster",
             Feature::DeepJson => "JSON documents with more than 127 levels",
+            Feature::VectorSets => "vector sets",
+            Feature::OwnWrites => "copies of suggestions and vector sets",
         }
     }
 
@@ -140,7 +156,8 @@ impl Feature {
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
-            Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson => "Cairn",
+            Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson | Feature::OwnWrites => "Cairn",
+            Feature::VectorSets => "a Cairn with vector sets, or Redis 8",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.10 or later",
         }
     }

@@ -31,6 +31,7 @@ macro_rules! with_kind {
             Array: array::ArrayKind,
             Json: json::JsonKind,
             Suggestions: suggestions::SuggestionsKind,
+            VectorSet: vector_set::VectorSetKind,
         )
     };
     ($value_type:expr, $kind:ident => $body:expr; $($variant:ident: $module:ident::$name:ident,)*) => {

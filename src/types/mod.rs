@@ -20,6 +20,7 @@ mod string;
 mod suggestions;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod vector_set;
 mod zset;
 
 #[cfg(test)]

@@ -116,6 +116,11 @@ fn emit_all(entry: EntryRef<'_>, out: &mut Rebuild<'_>) {
     });
 }
 
+/// Like [`emit_rebuild_commands`], with one RESTORE.
+pub fn emit_restore(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[u8]])) {
+    Rebuild::new(key, entry.expiry_ms(), &mut emit).restore(entry);
+}
+
 /// Like [`emit_rebuild_commands`] for a string, but each command has at most `part_bytes` of the value.
 pub fn emit_string_in_parts(entry: EntryRef<'_>, key: &[u8], part_bytes: usize, mut emit: impl FnMut(&[&[u8]])) {
     emit(&[b"SET", key, b""]);

@@ -25,10 +25,18 @@ impl RedisDigest {
 
     /// Adds a member or field with its score or value. The order of the pairs does not matter.
     pub fn combine_pair(&mut self, name: &[u8], value: &[u8]) {
-        let mut pair = RedisDigest::default();
-        pair.add(name);
-        pair.add(value);
-        self.combine(&pair.0);
+        self.combine_sequence([name, value]);
+    }
+
+    /// Adds pieces whose order matters. The order of the sequences does not matter.
+    pub fn combine_sequence(&mut self, pieces: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+        let mut sequence = RedisDigest::default();
+        pieces.into_iter().for_each(|piece| sequence.add(piece.as_ref()));
+        self.combine_digest(&sequence);
+    }
+
+    pub fn combine_digest(&mut self, other: &RedisDigest) {
+        self.combine(&other.0);
     }
 
     /// Adds the number that Redis has for a type.

@@ -14,6 +14,9 @@ pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> St
         ValueType::Array => format!("ARSET {key} {} {text}", 2 * number),
         ValueType::Json => format!(r#"JSON.MERGE {key} $ {{"m{number}":{{"text":"{text}","list":[{number},null]}}}}"#),
         ValueType::Suggestions => format!("FT.SUGADD {key} word{number} {number}.1 PAYLOAD {text}"),
+        ValueType::VectorSet => {
+            format!("VADD {key} VALUES 3 {number} {} -7 e{number} EF 16 SETATTR {text}", number % 13)
+        }
     }
 }
 
@@ -34,6 +37,9 @@ pub fn change_item(value_type: ValueType, key: &str, number: u64, text: &str) ->
         }
         ValueType::Suggestions => {
             [format!("FT.SUGDEL {key} word{number}"), format!("FT.SUGADD {key} word{number} -{number}.1 INCR")]
+        }
+        ValueType::VectorSet => {
+            [format!("VREM {key} e{number}"), format!("VADD {key} VALUES 3 1 {number} 2 e{number} EF 16")]
         }
     };
     choices[number as usize % 2].clone()

@@ -89,10 +89,11 @@ class Server:
         return (self.folder / "log").read_text()
 
 
-def copy_log(cairn, log):
+def copy_log(cairn, log, after_compaction=lambda: None):
     """Stops the server, and copies its compacted log without the unused space."""
     cairn.client("BGREWRITEAOF")
     wait_until("the log is compacted", lambda: cairn.client.info("aof_rewrite_in_progress") == "0")
+    after_compaction()
     cairn.process.terminate()
     cairn.process.wait()
     shutil.copytree(cairn.folder / "cairn-log", log, ignore=shutil.ignore_patterns("spare-*", "lock"))

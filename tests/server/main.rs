@@ -69,4 +69,5 @@ mod text;
 mod tls;
 mod tool;
 mod transactions;
+mod vector_sets;
 mod web;

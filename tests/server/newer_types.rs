@@ -363,20 +363,6 @@ fn a_quiet_stream_frees_its_expired_producers() {
 }
 
 #[test]
-fn vector_sets_which_valkey_lacks_too_are_refused_or_left_out() {
-    let (source, directory) = (DataDirectory::new(), Directory::new());
-    let redis = start(Program::Redis8, &source, &[]);
-    check(&mut redis.client(), "VADD one VALUES 2 1 2 a\nVADD two VALUES 2 3 4 b\nSET key 7\nSAVE => +OK");
-    let file = source.path("dump.rdb");
-    let import = |options: &[&str]| {
-        cairn(&[&["import", "--rdb", file.to_str().unwrap(), "--into", &directory.text("data")], options].concat())
-    };
-    import(&[]).expect(2, "vectorset with 2 keys");
-    import(&["--skip-modules"]).expect(1, "The key \"two\" of the module vectorset is left out");
-    check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]");
-}
-
-#[test]
 fn a_blocked_reader_claims_entries_that_become_idle_or_are_released() {
     let server = Server::start();
     let (mut client, mut reader) = (server.client(), server.client());

@@ -525,12 +525,12 @@ fn a_snapshot_of_cairn_does_not_hide_newer_append_only_files() {
 #[test]
 fn commands_of_modules_are_refused_or_left_out() {
     let directory = Directory::new();
-    let lines = "VADD v VALUES 1 1 a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
+    let lines = "CF.ADD v a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
                  SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, BF.ADD d 1, DEL d";
     let lines: Vec<&str> = lines.split(", ").collect();
     fs::write(directory.path("file"), append_only_file(&lines)).unwrap();
     let import = ["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-modules"];
-    cairn(&import[..5]).expect(2, "BF with 0 keys, TS with 2 keys, vectorset with 1");
+    cairn(&import[..5]).expect(2, "BF with 0 keys, CF with 1 keys, TS with 2 keys");
     cairn(&import).expect(1, "The key \"b\" of the module TS is left out");
     check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]\nSELECT 1\nDBSIZE => :0");
 }

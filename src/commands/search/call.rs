@@ -1,6 +1,6 @@
 //! The handlers of queries. A query begins on the worker. If it is not done soon, it begins again in a pool.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::sync::Arc;
 
 use cairn_search::NamedDefinition;
@@ -13,8 +13,7 @@ use super::selection::Settings;
 use super::task::{Kind, Task};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
-use crate::base::time_slice::{self, TimeSlice};
-use crate::base::{clock, glob, memory};
+use crate::base::{clock, glob};
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::engine::search::SlotAccess;
@@ -231,16 +230,10 @@ pub(super) fn run_on_worker_or_in(
             outcome => return outcome.map_err(Stop::into_error),
         }
     }
-    let (engine, client) = (cx.worker.engine.clone(), cx.session.handle.clone());
-    cx.reply_from(pool, args, move |reply, args| {
-        // The query yields regularly, so that workers get the core. Short time slices keep its share of CPU time.
-        let (_, time_slice) = (time_slice::use_short_slices(), RefCell::new(TimeSlice::start()));
-        let is_cancelled = &|| {
-            time_slice.borrow_mut().yield_if_due();
-            client.is_killed()
-        };
+    let engine = cx.worker.engine.clone();
+    cx.reply_from_query(pool, args, move |reply, args, is_cancelled| {
         let runner = &mut Runner { engine: &engine, access: SlotAccess::Waiting(&engine.keyspace), is_cancelled };
-        memory::run_job(|| work(runner, args, reply)).map_err(Stop::into_error)
+        work(runner, args, reply).map_err(Stop::into_error)
     });
     Ok(())
 }

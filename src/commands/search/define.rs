@@ -283,7 +283,8 @@ impl Planner {
             return Err(ReplyError::Text(format!("ERR a server can have at most {INDEXES_MAX} indexes").into()));
         }
         let definition = Arc::new(Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect())?);
-        let arguments: Vec<&[u8]> = [args[1]].into_iter().chain(definition.arguments.iter().map(Vec::as_slice)).collect();
+        let arguments: Vec<&[u8]> =
+            [args[1]].into_iter().chain(definition.arguments.iter().map(Vec::as_slice)).collect();
         Plan::store([NamedDefinition::new(args[1].to_vec(), definition.clone())], "FT._CREATEIFNX", &arguments)
     }
 

@@ -670,6 +670,7 @@ fn modules(cx: &mut Cx<'_>, text: &mut InfoText) {
     for Module { name, version, .. } in BUILT_IN {
         text.field("module", format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"));
     }
+    text.field("vector_kernel", cairn_vector::Kernel::fastest().name());
     for (number, index) in cx.engine().indexes.all().iter().enumerate() {
         let (name, progress, statistics) =
             (item(&String::from_utf8_lossy(&index.name)).to_string(), index.progress(), index.statistics());

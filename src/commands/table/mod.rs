@@ -22,6 +22,7 @@ mod sorted_set;
 mod stream;
 mod string;
 mod transactions;
+mod vector_set;
 
 use crate::execution::spec::CommandSpec;
 
@@ -47,6 +48,7 @@ pub static GROUPS: &[&[CommandSpec]] = &[
     stream::ROWS,
     string::ROWS,
     transactions::ROWS,
+    vector_set::ROWS,
 ];
 
 #[cfg(test)]

@@ -94,7 +94,11 @@ pub static ROWS: &[CommandSpec] = &[
                 "Returns the definitions with their versions.",
                 "O(N), N: indexes",
             ),
-            of_shard("info", 3, NO_MULTI, search::shard_info).doc("2.0.0", "Returns the figures of this shard.", "O(1)"),
+            of_shard("info", 3, NO_MULTI, search::shard_info).doc(
+                "2.0.0",
+                "Returns the figures of this shard.",
+                "O(1)",
+            ),
             // A replica gets this in the same transaction as a flush.
             of_shard("merge", 3, CHANGES, search::shard_merge).doc(
                 "2.0.0",

@@ -9,9 +9,10 @@ use crate::execution::registry;
 use crate::execution::spec::WRITE;
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::{RdbValue, SavedKey};
-use crate::store::EntryRef;
+use crate::store::{EntryRef, ValueType};
 use crate::tool::cluster::client::Client;
-use crate::types::rebuild::{emit_rebuild_commands, emit_string_in_parts};
+use crate::types::rebuild::{emit_rebuild_commands, emit_restore, emit_string_in_parts};
+use crate::types::vector_set::LOAD_COMMAND;
 
 const REQUEST_DIRECTIVE: &str = "client-query-buffer-limit";
 const ARGUMENT_DIRECTIVE: &str = "proto-max-bulk-len";
@@ -102,6 +103,9 @@ impl Abilities {
         };
         match self.part_bytes(entry.view()) {
             Some(part_bytes) => emit_string_in_parts(entry.view(), key, part_bytes, emit),
+            None if entry.view().has_type(ValueType::VectorSet) && self.lacks(LOAD_COMMAND) => {
+                emit_restore(entry.view(), key, emit)
+            }
             None => emit_rebuild_commands(entry.view(), key, emit),
         }
         result

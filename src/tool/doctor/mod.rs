@@ -83,6 +83,7 @@ pub fn run(arguments: &DoctorArguments) -> ToolStatus {
             findings.extend(system::check_limits(&config));
             findings.extend(system::check_kernel(&config, Path::new("/")));
             findings.extend(system::check_clock());
+            findings.push(system::check_processor());
             findings.extend(disk::check(&config, arguments));
             findings
         }

@@ -89,6 +89,10 @@ pub(super) fn check_clock() -> Option<Finding> {
     Some(Finding::new("clock", fact).warn_if(!is_synchronized, "Keys can expire at the wrong time.", remedy))
 }
 
+pub(super) fn check_processor() -> Finding {
+    Finding::new("vectors", format!("Distances of vectors use the kernel {}.", cairn_vector::Kernel::fastest().name()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

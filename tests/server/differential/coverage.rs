@@ -34,13 +34,8 @@ const SERVER_GROUPS: &[&str] = &["cluster", "connection", "module", "server"];
 #[test]
 fn every_command_has_a_template_or_a_reason_for_none_needs_valkey() {
     let servers = Servers::start(Program::Redis8);
-    let [reply, of_module] =
-        ["COMMAND LIST", "COMMAND LIST FILTERBY MODULE vectorset"].map(|line| servers.oracle.client().run(line));
-    let all = reply
-        .items()
-        .iter()
-        .filter(|name| !of_module.items().contains(name))
-        .map(|name| name.text().to_ascii_uppercase());
+    let reply = servers.oracle.client().run("COMMAND LIST");
+    let all = reply.items().iter().map(|name| name.text().to_ascii_uppercase());
     // Leaves out subcommands. Their names are like `config|get`.
     let commands: Vec<String> = all.filter(|name| !name.contains('|')).collect();
     assert!(commands.len() >= 270, "{} commands", commands.len());

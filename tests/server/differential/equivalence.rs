@@ -176,9 +176,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
-        // The oracle has vector sets, and Cairn has JSON and indexes.
+        // The oracle has only vector sets.
         (b"MODULE", Reply::Array(ours), Reply::Array(_)) => {
-            ours.iter().map(|module| module.field("name").text()).eq(["ReJSON", "search"])
+            ours.iter().map(|module| module.field("name").text()).eq(["ReJSON", "search", "vectorset"])
         }
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {

@@ -82,6 +82,31 @@ pub const REDIS_8_DATA: &[&str] = &[
     "XPENDING future g [- + 10]",
 ];
 
+/// No two elements of `v` have the same distance from a query. Otherwise their order would be random.
+pub const VECTOR_SETS: &[&str] = &[
+    r#"VADD v VALUES 3 1 0.1|0.2 0 a [CAS] [SETATTR 1|{"n":1,"t":"ab"}|{"n":0}]"#,
+    r#"VADD v VALUES 3 -3 1 0.5|0.7 b [Q8] [SETATTR x|{"n":2,"t":"b"}|{"t":"b"}]"#,
+    "VADD v VALUES 3 0.3 4|5 -9 c [EF 10|0|x] [M 16|3]",
+    "VADD one|reduced [REDUCE 2|0|4] VALUES|FP32|x 2|0|x 1|nan|x 2 d EF|x",
+    "VADD reduced REDUCE 2 VALUES 3 1|inf|0 2|0 0|7 a|b [M 8]",
+    "VADD one VALUES 5 1|0|-2.5 0.001|1e30 3 -4 5 only NOQUANT|NOQUANT|BIN",
+    "VADD one|reduced|text [REDUCE 2|3] VALUES 4 1 2 3 4 only [BIN]",
+    "VREM v|one|reduced|text a|b|only",
+    "VSETATTR v a|c|none 7|x",
+    "VSIM v|text ELE a|b|c [WITHSCORES] [WITHATTRIBS] [COUNT 1|2|0] [TRUTH|NOTHREAD|x]",
+    "VSIM v|none VALUES 3 2|-1 1 3 [WITHSCORES] [EPSILON 0.3|0.6|0|x] [EF 5|0] [FILTER-EF 5|0]",
+    "VSIM v VALUES 3 2 1 3 FILTER .n>1|.n|.n**2==4|'b'in.t|.t=='b'|!.n|.n$1|(.n",
+    "VSIM v VALUES 2|4 1 2",
+    "VEMB v|one|reduced a|b|only [RAW|x]",
+    "VGETATTR|VISMEMBER v|none|text a|b|c",
+    "VCARD|VDIM|TYPE v|one|reduced|text",
+    "VRANGE v|none|text -|+|(a|a +|-|(c|c [0|1|-1|x]",
+    "VRANDMEMBER one|none|text [0|1|5|-2|x]",
+    "VLINKS v|none|text none [WITHSCORES|x]",
+    "VINFO none|text",
+    "SET text 1",
+];
+
 const VALKEY: &[&str] = &[
     "DELIFEQ <key> <integer>",
     "BITCOUNT <key> <index>",
@@ -172,5 +197,6 @@ fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>, server_tem
 fn the_commands_of_redis_8_and_valkey_have_the_same_replies() {
     compare(Program::Redis8, redis_command, REDIS_SERVER);
     compare(Program::Redis8, redis_8_data_command, &[]);
+    compare(Program::Redis8, |random| exact_command(VECTOR_SETS, random), &[]);
     compare(Program::Valkey, valkey_command, VALKEY_SERVER);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::newer_peers::{REDIS, REDIS_8_DATA, REDIS_SERVER};
+use super::newer_peers::{REDIS, REDIS_8_DATA, REDIS_SERVER, VECTOR_SETS};
 use super::server_templates::{SCRIPTS, SERVER, SUBSCRIBER};
 use crate::support::Random;
 
@@ -360,7 +360,7 @@ pub fn templates_of(name: &str) -> Vec<&'static str> {
         names.split('|').any(|word| word.eq_ignore_ascii_case(name))
     };
     let all = families().flat_map(|(_, templates)| templates).chain(SUBSCRIBER);
-    let all = all.chain([REDIS, REDIS_8_DATA, REDIS_SERVER].into_iter().flatten()).copied();
+    let all = all.chain([REDIS, REDIS_8_DATA, REDIS_SERVER, VECTOR_SETS].into_iter().flatten()).copied();
     all.filter(|template| is_of_command(template)).collect()
 }
 

@@ -74,6 +74,10 @@ const JSON_READS: &str = "
     JSON.ARRLEN j a; JSON.OBJKEYS j; JSON.OBJLEN j";
 const SUGGESTION_WRITES: &str = "FT.SUGADD j c 1; FT.SUGDEL j a";
 const SUGGESTION_READS: &str = "FT.SUGGET j a; FT.SUGLEN j";
+const VECTOR_SET_WRITES: &str = "VADD j VALUES 1 1 new; VREM j 1; VSETATTR j 1 {}";
+const VECTOR_SET_READS: &str = "
+    VCARD j; VDIM j; VEMB j 1; VGETATTR j 1; VINFO j; VISMEMBER j 1; VLINKS j 1; VRANDMEMBER j; VRANGE j - +;
+    VSIM j ELE 1";
 
 const NOT_COMPARED: &[(&str, &str)] = &[
     ("clusterscan", "its key is a cursor"),
@@ -87,6 +91,7 @@ const NOT_COMPARED: &[(&str, &str)] = &[
     ("spublish", "its key is a channel"),
     ("ssubscribe", "its key is a channel"),
     ("sunsubscribe", "its key is a channel"),
+    ("vset._load", "only logs and moves have it"),
 ];
 
 /// Calls that are a use for LRM in only one of the servers. Cairn counts a call if it changes the key.
@@ -218,6 +223,12 @@ fn each_command_for_suggestions_is_one_use_and_only_writes_count_for_lrm() {
     assert_one_use(&["EVAL", create, "0"], SUGGESTION_WRITES, SUGGESTION_READS);
 }
 
+#[test]
+fn each_command_for_vector_sets_is_one_use_and_only_writes_count_for_lrm() {
+    let create = "for i = 1, 100 do redis.call('VADD', 'j', 'VALUES', 1, i, i) end";
+    assert_one_use(&["EVAL", create, "0"], VECTOR_SET_WRITES, VECTOR_SET_READS);
+}
+
 /// The command `create` makes the key `j`.
 fn assert_one_use(create: &[&str], writes: &'static str, reads: &'static str) {
     let server = Server::start_with(&["--lfu-log-factor", "0", "--lfu-decay-time", "0"]);
@@ -255,10 +266,11 @@ fn each_command_with_keys_is_compared() {
     assert!(names.len() > 200, "{names:?}");
     names.retain(|name| {
         let start = format!("{} ", name.to_uppercase().replace('|', " "));
-        let has_call = [CALLS, JSON_WRITES, JSON_READS, SUGGESTION_WRITES, SUGGESTION_READS]
-            .into_iter()
-            .flat_map(calls)
-            .any(|call| call.starts_with(&start));
+        let has_call =
+            [CALLS, JSON_WRITES, JSON_READS, SUGGESTION_WRITES, SUGGESTION_READS, VECTOR_SET_WRITES, VECTOR_SET_READS]
+                .into_iter()
+                .flat_map(calls)
+                .any(|call| call.starts_with(&start));
         has_call == NOT_COMPARED.iter().any(|(other, _)| other == name)
     });
     assert!(names.is_empty(), "these commands must be either in CALLS or in NOT_COMPARED: {names:?}");

@@ -218,7 +218,8 @@ impl Definition {
             parts.push(rest.taken_since(start));
         }
         // Redis needs these options last, in this order.
-        let place = |word: &[u8]| ["SORTABLE", "NOINDEX"].iter().position(|last| word.eq_ignore_ascii_case(last.as_bytes()));
+        let place =
+            |word: &[u8]| ["SORTABLE", "NOINDEX"].iter().position(|last| word.eq_ignore_ascii_case(last.as_bytes()));
         parts[1..].sort_by_key(|option| place(&option[0]));
         self.arguments.push(identifier.to_vec());
         self.arguments.extend(parts.concat());

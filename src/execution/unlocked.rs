@@ -1,0 +1,43 @@
+//! Lets a command with one key unlock its slot for a long calculation, so that other workers can use the slot meanwhile.
+//!
+//! The command keeps the global lock. So for other threads, it is like a command that has waited long for its slot.
+
+use super::context::Cx;
+use crate::base::key_slot::SlotId;
+use crate::engine::locks::lock_timeout::LockTimeout;
+use crate::engine::persistence_state::restriction;
+
+/// The command cannot go on. Its handler must return at once, without a change. Then the request runs again.
+pub struct SlotLost;
+
+impl Cx<'_> {
+    /// Runs `work`, if possible without the lock of the slot. The command must not have changed anything yet.
+    /// Afterwards, the key can have another value.
+    pub fn run_unlocked<R>(&mut self, key: &[u8], work: impl FnOnce() -> R) -> Result<R, SlotLost> {
+        // A request that runs again has a reservation. It keeps its slot, so it cannot lose it twice.
+        let may_unlock = self.can_use_pool()
+            && self.session.slot_reservation.is_none()
+            && self.keyspace.pending_effects.is_empty()
+            && self.has_served_slot();
+        if !may_unlock {
+            return Ok(work());
+        }
+        self.keyspace.slots.unlock_all();
+        let result = work();
+        let mut timeout = LockTimeout::for_slots(self.engine().scripting.busy.busy_flag());
+        if self.keyspace.slots.lock_one(SlotId::of_key(key), || timeout.keep_waiting()) && self.has_served_slot() {
+            Ok(result)
+        } else {
+            self.keyspace.slots.skipped_busy_slot = true;
+            Err(SlotLost)
+        }
+    }
+
+    /// Returns true if the command holds one slot, which this server serves without a closer check.
+    fn has_served_slot(&self) -> bool {
+        let (engine, slots) = (self.engine(), &self.keyspace.slots);
+        let is_down = engine.persistence.restrictions() & restriction::CLUSTER_DOWN != 0;
+        let is_changing = engine.cluster.is_enabled() && (is_down || engine.cluster.is_topology_new());
+        slots.has_one_owned_slot() && slots.unserved_slot().is_none() && !is_changing
+    }
+}
