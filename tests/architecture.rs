@@ -48,8 +48,9 @@ const TIME_AND_ENTROPY: &[&str] = &[
     "RandomState",
 ];
 
-/// Files that may have unsafe code, as prefixes of their paths in src/.
+/// Files that may have unsafe code, as prefixes of their paths in src/ or crates/.
 const UNSAFE_FILES: &[&str] = &[
+    "vector/src/kernels/",
     "base/",
     "tls/library.rs",
     "store/",
@@ -122,7 +123,11 @@ fn strip(line: &str) -> String {
 }
 
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    sources_in("src")
+}
+
+fn sources_in(folder: &str) -> Vec<Source> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let mut paths = Vec::new();
     collect(&root, &mut paths);
     let read = |path: PathBuf| {
@@ -261,7 +266,7 @@ fn only_base_reads_time_and_entropy() {
 #[test]
 fn unsafe_code_is_only_in_listed_files_and_has_safety_comments() {
     let mut found = Vec::new();
-    for source in sources() {
+    for source in sources().into_iter().chain(sources_in("crates")) {
         let allowed = UNSAFE_FILES.iter().any(|prefix| source.path.starts_with(prefix));
         for (number, code) in source.code() {
             let words: Vec<&str> =
@@ -270,10 +275,10 @@ fn unsafe_code_is_only_in_listed_files_and_has_safety_comments() {
                 continue;
             }
             if !allowed {
-                found.push(format!("src/{}:{number} is not in a file of UNSAFE_FILES", source.path));
+                found.push(format!("{}:{number} is not in a file of UNSAFE_FILES", source.path));
             }
             if !has_safety_comment(&source.lines, number) {
-                found.push(format!("src/{}:{number} has no // SAFETY: comment before it", source.path));
+                found.push(format!("{}:{number} has no // SAFETY: comment before it", source.path));
             }
         }
     }

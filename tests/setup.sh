@@ -5,7 +5,7 @@
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
-# `modules` installs Redis 7.4, which loads the modules of Redis Stack. `bench-indexes` installs WordNet and tantivy.
+# `modules` installs Redis 7.4, which loads the modules of Redis Stack. `bench-indexes` installs WordNet and the libraries of benches/requirements.txt.
 set -euo pipefail
 purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|modules|bench|bench-indexes}
 cd "$(dirname "$0")/.."
@@ -25,6 +25,8 @@ if [[ $purpose == bench ]]; then
 fi
 if [[ $purpose == bench-indexes ]]; then
     [[ -d /usr/share/wordnet ]] || packages+=(wordnet-base)
+    need c++ build-essential # hnswlib
+    need python3-config python3-dev
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
 if [[ $purpose == peers ]]; then
@@ -133,7 +135,7 @@ if [[ $purpose =~ ^(test|peers|bench)$ ]]; then
 fi
 if [[ $purpose == bench-indexes ]]; then
     python3 -m venv benches/.work/venv
-    benches/.work/venv/bin/pip install --quiet --disable-pip-version-check tantivy==0.27.0
+    benches/.work/venv/bin/pip install --quiet --disable-pip-version-check -r benches/requirements.txt
 fi
 if [[ $purpose == modules ]]; then
     install_program Redis redis7 redis-server 7.4

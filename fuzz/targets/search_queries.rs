@@ -12,13 +12,14 @@ use std::sync::Arc;
 
 use cairn_search::{
     AggregateError, Aggregation, Completion, Definition, Definitions, Dialect, Expression, Index, Item, Marker,
-    NamedDefinition, Order, Pipeline, PipelineOptions, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions,
-    Snapshot, Step, Suggestion, Suggestions, Summary,
+    NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Row, Scalar, Scorer,
+    SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary,
 };
 use libfuzzer_sys::fuzz_target;
 
 const SCHEMA: &[u8] =
-    b"SCHEMA t TEXT SORTABLE INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO s GEOSHAPE u TEXT PHONETIC dm:en";
+    b"SCHEMA t TEXT SORTABLE INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO s GEOSHAPE u TEXT PHONETIC dm:en \
+    v VECTOR HNSW 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC COSINE";
 
 fn definition(line: &[u8]) -> Option<Definition> {
     Definition::parse(line.split(|byte| *byte == b' ').map(<[u8]>::to_vec).collect()).ok()
@@ -35,6 +36,8 @@ fn new_index(definition: &Arc<Definition>, values: &[&[u8]], has_segments: bool)
         if has_segments {
             let _ = index.snapshot();
             while index.work() {}
+        } else {
+            index.work_on_graphs();
         }
     }
     index
@@ -47,7 +50,8 @@ fn aggregate(definition: &Definition, snapshot: &Snapshot, text: &[u8], part: &[
     let steps = std::iter::from_fn(|| Step::parse(&mut rest).transpose()).collect::<Result<_, _>>()?;
     let pipeline = Pipeline::new(steps, definition, PipelineOptions::default())?;
     let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: &|| false };
-    let matches = snapshot.matches(&Query::parse(b"*", definition, &QueryOptions::default())?, &options)?;
+    let query = Query::parse(b"*", definition, &QueryOptions::default())?;
+    let matches = snapshot.matches(&query, &options)?;
     let (mut own, mut joined) = (Aggregation::new(&pipeline, 0), Aggregation::new(&pipeline, 0));
     own.add_matches::<AggregateError>(&matches, &mut |_| Ok(Some(Default::default())), options.must_stop)?;
     assert_eq!(joined.add_part(&own.into_part()), Ok(()));
@@ -84,7 +88,7 @@ fuzz_target!(|input: &[u8]| {
         [(Dialect::First, Order::Age), (Dialect::Second, Order::Field { field: 0, is_descending: true })]
     {
         let options = QueryOptions { dialect, parameters: &[[b"p", first]], ..QueryOptions::default() };
-        let Ok(query) = Query::parse(text, &definition, &options) else { continue };
+        let Ok(mut query) = Query::parse(text, &definition, &options) else { continue };
         let summary = Some(Summary { fragment_count: 2, context_words: values.len(), separator: b"|" });
         let _ =
             Marker::new(&query, definition.language)
@@ -92,6 +96,11 @@ fuzz_target!(|input: &[u8]| {
         assert!(!query.explain(&definition).concat().contains(char::is_control));
         let scorer = Some([Scorer::Bm25, Scorer::TfIdf, Scorer::DisMax][input.len() % 3]);
         let options = SearchOptions { order, count: 3, scorer, filter: None, must_stop: &|| false };
+        let lists = snapshots[0].find_vectors::<QueryError>(&query, &options, &mut |hit, _, compare| {
+            values.iter().skip(hit.key[0].into()).take(1).for_each(|value| compare(Original::Bytes(value)));
+            Ok(())
+        });
+        query.lists = lists.unwrap_or_default();
         assert_eq!(snapshots[0].search(&query, &options), snapshots[1].search(&query, &options));
     }
 });

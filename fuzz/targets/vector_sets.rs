@@ -1,10 +1,13 @@
-//! Fuzz target: the filters of VSIM, and the stored changes of a vector set.
+//! Fuzz target: the filters of VSIM, the stored changes of a vector set, and the saved graph of a field.
 //!
 //! - Nothing panics.
 //! - After any changes, the graph is valid, a search finds all elements, and elements can be added and removed.
 #![no_main]
 
-use cairn_vector::{Changes, Coding, Filter, ParsedChanges, SetQuery, Settings, VectorSet};
+use cairn_vector::{
+    Changes, Coding, FieldSettings, FieldVectors, Filter, GraphSettings, LoadedGraph, Metric, NumberType,
+    ParsedChanges, SetQuery, Settings, VectorSet,
+};
 use libfuzzer_sys::fuzz_target;
 
 fn add(set: &mut VectorSet, number: u8) {
@@ -33,10 +36,29 @@ fn check_changes(changes: &ParsedChanges<'_>) {
     }
 }
 
+fn check_saved_graph(nodes: &[u8]) {
+    let graph = Some(GraphSettings { m: 2, ef: 8 });
+    let settings = FieldSettings { numbers: NumberType::ALL[4], dimension: 1, metric: Metric::Euclidean, graph };
+    let Some(graph) = LoadedGraph::of_nodes(settings, nodes) else { return };
+    let mut field = FieldVectors::new(settings);
+    field.load(graph);
+    field.assert_valid();
+    (0..20).for_each(|number| field.add(number.into(), 0, &[number]));
+    // A node can be linked to orphans, whose codes are unknown.
+    while let Some(mut linking) = field.begin_linking() {
+        linking.find_neighbors();
+        field.end_linking(linking);
+    }
+    while field.remove_orphan() {
+        field.assert_valid();
+    }
+}
+
 fuzz_target!(|input: &[u8]| {
     let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
     if let Ok(filter) = Filter::parse(text) {
         filter.accepts(attributes);
     }
     ParsedChanges::parse(input).iter().for_each(check_changes);
+    check_saved_graph(input);
 });

@@ -1,6 +1,6 @@
 //! Lets a command with one key unlock its slot for a long calculation, so that other workers can use the slot meanwhile.
 //!
-//! The command keeps the global lock. So for other threads, it is like a command that has waited long for its slot.
+//! The command keeps the global lock in shared mode. It must read its key again after the calculation.
 
 use super::context::Cx;
 use crate::base::key_slot::SlotId;
@@ -33,7 +33,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Returns true if the command holds one slot, which this server serves without a closer check.
+    /// Returns true if the command holds exactly one slot, this server owns it, and the cluster is up and unchanged.
     fn has_served_slot(&self) -> bool {
         let (engine, slots) = (self.engine(), &self.keyspace.slots);
         let is_down = engine.persistence.restrictions() & restriction::CLUSTER_DOWN != 0;

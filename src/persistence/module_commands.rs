@@ -79,7 +79,7 @@ impl ModuleKeys {
     }
 
     /// Returns true if the failed command is about an index. Then it counts as a skipped command of a module, because
-    /// the index needs something that Cairn lacks, such as a vector field.
+    /// the index needs something that Cairn lacks.
     pub fn skip_if_about_index(&mut self, failure: &CommandFailure) -> bool {
         let is_skipped = failure.is_about_index && failure.cause == FailureCause::Command;
         if is_skipped {

@@ -300,6 +300,7 @@ impl PersistenceService {
                 );
             }
         }
+        self.engine.save_graphs();
         self.engine.persistence.request_stop();
         self.engine.replication.replicas.full_syncs.cancel_all();
         // `threads` is not locked during the joins, because these threads may lock it to start others.
@@ -388,7 +389,7 @@ impl PersistenceService {
         self.update_log_status(log.as_deref());
         self.check_save_points(&config);
         self.retry_log();
-        self.engine.check_idle_indexes();
+        self.engine.maintain_indexes();
     }
 
     /// Turns the log on if an earlier attempt has failed, for example because the disk was full.

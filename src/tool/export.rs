@@ -83,7 +83,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
                 unfit.push(format!("{} needs RediSearch", item.name()));
             }
             Some(Peer::RedisStack) if let Some(item) = Item::decode(code).filter(Item::needs_redis_8) => {
-                unfit.push(format!("{} has a language that needs Redis 8", item.name()));
+                unfit.push(format!("{} has a language or a kind of vectors that needs Redis 8", item.name()));
             }
             _ if Definitions::is_stored_form(code) => libraries.push(code.as_slice()),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)

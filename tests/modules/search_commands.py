@@ -26,6 +26,11 @@ FT.CREATE j ON JSON FILTER @n>0 LANGUAGE german SCORE 0.5 NOFREQS SCHEMA $.n AS 
 FT.CREATE m PREFIX 1 d: SCHEMA t TEXT WEIGHT 2 body TEXT n NUMERIC
 FT.CREATE o PREFIX 1 o: TEMPORARY 3600 PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en f GEOSHAPE FLAT s GEOSHAPE
 FT.CREATE z PREFIX 1 z: LANGUAGE chinese SCHEMA t TEXT
+FT.CREATE v PREFIX 1 v: SCHEMA t TEXT n NUMERIC f VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC IP INDEXMISSING \
+  g VECTOR HNSW 12 TYPE BFLOAT16 DIM 2 DISTANCE_METRIC L2 M 7 EF_CONSTRUCTION 50 EF_RUNTIME 30
+HSET v:1 t 'red shoe' n 1 f '\x01<\x01<' g '\x01@\x01@'
+HSET v:2 t 'red red hat' n 2 f '\x01@\x01<' g '\x01A\x01@'
+HSET v:3 t blue n 3 g '\x01A\x01A'
 FT.ALIASADD a j
 FT.ALIASADD b j
 FT.ALIASUPDATE a h
@@ -75,6 +80,11 @@ o '@f:[DISJOINT $p]' PARAMS 2 p 'POINT(9 9)' DIALECT 2 NOCONTENT
 o '@s:[CONTAINS $p]' PARAMS 2 p 'POINT(4 10.02)' DIALECT 2 NOCONTENT
 o '@s:[INTERSECTS $p]' PARAMS 2 p 'POLYGON((4 10.01,4 11,6 11,6 10.01,4 10.01))' DIALECT 2 NOCONTENT SORTBY t
 z 同步 HIGHLIGHT
+v '*=>[KNN 1 @g $v]' PARAMS 2 v '\x01A\x01A' DIALECT 2
+v 'red=>[KNN 9 @g $v AS d]' PARAMS 2 v '\x01A\x01A' DIALECT 2 SORTBY d RETURN 2 n d WITHSORTKEYS
+v '*=>[KNN 2 @g $v AS d]' PARAMS 2 v '\x01A\x01A' DIALECT 2 SORTBY n DESC LIMIT 0 1
+v '*=>[KNN 1 @f $v]=>{$YIELD_DISTANCE_AS: d}' PARAMS 2 v '\x01<\x01@' DIALECT 2 NOCONTENT
+v '@g:[VECTOR_RANGE 40 $v]=>{$YIELD_DISTANCE_AS: d} ismissing(@f)' PARAMS 2 v '\x01A\x01@' DIALECT 2 RETURN 1 d
 j haus
 j @t:{b} SORTBY s
 j * SORTBY n DESC RETURN 7 n t s $.o $.b $.z $.t
@@ -99,6 +109,16 @@ h nothing GROUPBY 0 REDUCE COUNT 0
 j * LOAD 6 n t $.o $.b $.z $.none SORTBY 1 @n
 j * LOAD 3 n t $.b SORTBY 1 @n DIALECT 3
 j @t:{a} LOAD *
+v '*=>[KNN 2 @g $v AS d]' PARAMS 2 v '\x01A\x01A' DIALECT 2 GROUPBY 0 REDUCE SUM 1 @d AS sum
+"""
+# Redis Stack lacks FT.HYBRID.
+HYBRIDS = """
+VSIM @g $v
+YIELD_SCORE_AS text VSIM @g $v KNN 2 K 2 YIELD_SCORE_AS near COMBINE LINEAR 6 ALPHA 0.2 BETA 0.8 YIELD_SCORE_AS both
+VSIM @g $v KNN 2 K 1 FILTER '@n:[1 2]' LOAD 1 @n
+VSIM @g $v RANGE 2 RADIUS 40 COMBINE RRF 4 CONSTANT 10 WINDOW 2 LOAD 2 @n @__key
+VSIM @g $v LOAD 1 @n APPLY @n*2 AS m SORTBY 2 @m DESC LIMIT 0 2
+VSIM @g $v GROUPBY 1 @n REDUCE COUNT 0 AS c SORTBY 1 @n
 """
 
 
@@ -110,7 +130,7 @@ def fill(client):
 def replies(server):
     """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
     found = {}
-    for name in "hjmoz":
+    for name in "hjmovz":
         wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
     for protocol in (2, 3):
         client = Client(server.port, protocol)
@@ -121,7 +141,7 @@ def replies(server):
         for prefix in ("", "hel", "HELLO", "är", "hal FUZZY"):
             words = ("FT.SUGGET", "words", *prefix.split(" "), "WITHSCORES", "WITHPAYLOADS")
             found[protocol, words] = client.raw(*words)
-        for name in "hjo":
+        for name in "hjov":
             info = client.raw("FT.INFO", name)
             found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]
     for command in (("FT.SYNDUMP", "h"), ("FT.DICTDUMP", "extra")):
@@ -136,6 +156,15 @@ def assert_same(what, expected, server):
     assert not different, "\n".join([what, *different])
     assert "CRITICAL" not in server.log(), server.log()
     print(f"ok  {what}", flush=True)
+
+
+def hybrid_replies(start):
+    """The order of the fields in a row is not defined."""
+    with start() as server:
+        fill(server.client)
+        lines = [f"v SEARCH red {options} PARAMS 2 v '\x01A\x01A'" for options in HYBRIDS.strip().splitlines()]
+        found = [server.client.raw("FT.HYBRID", *shlex.split(line)).partition(b"+execution_time")[0] for line in lines]
+        return [[sorted(row.split()) for row in reply.split(b"\n*")] for reply in found]
 
 
 def follow(replica, primary):
@@ -188,7 +217,7 @@ def move(what, start_source, start_target, expected=None):
             assert_same(f"{what}: flush of another database", expected, early)
         source.client("FT.DROPINDEX", "m")
         source.client("DEL", "words")
-        for name in "hoz":
+        for name in "hovz":
             source.client("FT.DROPINDEX", name, "DD")
         assert source.client("WAIT", 2, 0) == b"2"
         assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")
@@ -221,6 +250,8 @@ def main():
     for protocol in (2, 3):
         del stack_replies[protocol, "m 'hello dogs' SCORER TFIDF ADDSCORES SORTBY 1 @n"]
 
+    for expected, found in zip(hybrid_replies(redis), hybrid_replies(cairn), strict=True):
+        assert found == expected, (expected, found)
     move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis)
     export(binary, "redis8", redis, cairn_replies)
@@ -229,7 +260,7 @@ def main():
     move("Redis Stack to Cairn", partial(stack, "--appendonly", "yes"), cairn, cairn_replies)
     move("Cairn to Redis Stack", cairn, stack, stack_replies)
     export(binary, "redis-stack", stack, stack_replies)
-    print("6 passed, 0 failed")
+    print("7 passed, 0 failed")
 
 
 if __name__ == "__main__":

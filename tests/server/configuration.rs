@@ -101,7 +101,7 @@ fn the_start_logs_version_folder_port_and_unsupported_directives() {
 /// for it.
 #[test]
 fn an_unusual_environment_variable_is_harmless() {
-    let server = Server::start_with_variable("=x", "y");
+    let server = Server::start_with_variable("=x", "y", &[]);
     check(&mut server.client(), "PING => +PONG");
 }
 

@@ -57,6 +57,7 @@ mod scan;
 mod scripts;
 mod search;
 mod search_cluster;
+mod search_vectors;
 mod service;
 mod sets;
 mod sorted_sets;

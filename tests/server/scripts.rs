@@ -159,7 +159,9 @@ fn scripts_with_their_arguments_in_the_text_use_bounded_memory() {
 /// Starts a server that has 400 MB of address space left.
 fn start_with_little_memory() -> (Server, Client) {
     // The log would map journal segments in the background, after this test has measured the address space.
-    let server = Server::start_with(&["--io-threads", &WORKERS.to_string(), "--appendonly", "no"]);
+    // So would glibc: it maps an arena of 64 MB for each thread that starts late.
+    let arguments = ["--io-threads", &WORKERS.to_string(), "--appendonly", "no"];
+    let server = Server::start_with_variable("MALLOC_ARENA_MAX", "1", &arguments);
     let mut client = server.client();
     client.wait_for("SET key value", &Reply::ok());
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.process_id())).unwrap();

@@ -136,11 +136,8 @@ fn move_sets(from: Program, to: Program) {
     let source = Server::start_program_on(from, &directories[0], OPTIONS);
     let mut client = source.client();
     change(&mut client, "v", 0..COUNT, &mut random);
-    for (key, form, option) in [("floats", "", "NOQUANT M 5"), ("bits", "", "BIN"), ("reduced", "REDUCE 7", "Q8")] {
-        send_all(
-            &mut client,
-            (0..40).map(|number| format!("VADD {key} {form} {} e{number} {option}", vector(&mut random))),
-        );
+    for (key, option) in [("floats", "NOQUANT M 5"), ("bits", "BIN"), ("reduced REDUCE 7", "Q8")] {
+        send_all(&mut client, (0..40).map(|number| format!("VADD {key} {} e{number} {option}", vector(&mut random))));
     }
     let values = |server: &Server| server.client().run("DEBUG DIGEST-VALUE v floats bits reduced");
     let primary = format!("127.0.0.1 {}", source.port());

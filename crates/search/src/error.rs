@@ -37,7 +37,8 @@ pub enum DefinitionError {
     Conflict(&'static str, &'static str),
     /// A limit, and what it counts.
     TooMany(usize, &'static str),
-    Unsupported(&'static str),
+    /// A VECTOR field lacks this option.
+    MissingOption(&'static str),
     Filter(ExpressionError),
 }
 
@@ -55,7 +56,7 @@ impl fmt::Display for DefinitionError {
             DefinitionError::InvalidPath(path) => write!(out, "Invalid JSONPath `{path}`"),
             DefinitionError::Conflict(one, other) => write!(out, "{one} cannot be used with {other}"),
             DefinitionError::TooMany(limit, things) => write!(out, "Schema is limited to {limit} {things}"),
-            DefinitionError::Unsupported(option) => write!(out, "{option} is not supported"),
+            DefinitionError::MissingOption(option) => write!(out, "Missing mandatory parameter: VECTOR needs {option}"),
             DefinitionError::Filter(error) => error.fmt(out),
         }
     }
@@ -64,12 +65,35 @@ impl fmt::Display for DefinitionError {
 /// The reason why a document cannot be indexed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowError {
-    InvalidNumber { field: usize, value: Excerpt },
-    InvalidPlace { field: usize, value: Excerpt },
-    InvalidShape { field: usize, value: Excerpt },
-    WrongType { field: usize, expected: &'static str },
-    Path { field: usize, error: cairn_json::Error },
-    TooLarge { field: usize },
+    InvalidNumber {
+        field: usize,
+        value: Excerpt,
+    },
+    InvalidPlace {
+        field: usize,
+        value: Excerpt,
+    },
+    InvalidShape {
+        field: usize,
+        value: Excerpt,
+    },
+    WrongType {
+        field: usize,
+        expected: &'static str,
+    },
+    Path {
+        field: usize,
+        error: cairn_json::Error,
+    },
+    TooLarge {
+        field: usize,
+    },
+    /// For a hash, the sizes are in bytes. For JSON, they count numbers.
+    VectorSize {
+        field: usize,
+        found: usize,
+        expected: usize,
+    },
 }
 
 impl RowError {
@@ -81,6 +105,7 @@ impl RowError {
             | RowError::InvalidShape { field, .. }
             | RowError::WrongType { field, .. }
             | RowError::Path { field, .. }
+            | RowError::VectorSize { field, .. }
             | RowError::TooLarge { field } => *field,
         }
     }
@@ -97,6 +122,9 @@ impl fmt::Display for RowError {
             RowError::WrongType { expected, .. } => write!(out, "Invalid JSON type: expected {expected}"),
             RowError::Path { error, .. } => error.fmt(out),
             RowError::TooLarge { .. } => write!(out, "The indexed values of the document are larger than 64 MB"),
+            RowError::VectorSize { found, expected, .. } => {
+                write!(out, "Could not add vector with size {found} (expected size {expected})")
+            }
         }
     }
 }
@@ -131,6 +159,11 @@ pub enum QueryError {
     },
     /// A limit, and what it counts.
     TooMany(usize, &'static str),
+    /// The sizes are in bytes.
+    VectorSize {
+        found: usize,
+        expected: usize,
+    },
     /// The caller has asked to stop.
     Stopped,
 }
@@ -162,6 +195,11 @@ impl fmt::Display for QueryError {
                 write!(out, "Invalid value ({value}) at offset {offset}: expected {expected}")
             }
             QueryError::TooMany(limit, things) => write!(out, "The query has more than {limit} {things}"),
+            QueryError::VectorSize { found, expected } => write!(
+                out,
+                "Error parsing vector similarity query: query vector blob size ({found}) does not match index's \
+                 expected size ({expected})."
+            ),
             QueryError::Stopped => write!(out, "Timeout limit was reached"),
         }
     }

@@ -6,7 +6,7 @@
 //!                   |                                                   +--> search --> Hits
 //!                   +--------> Query -----------------------------------+
 //! ```
-//! An index has its own copy of all that a search reads. So a search needs no lock of a slot.
+//! An index has its own copy of all that a search reads, except the original vectors. So a search needs no lock of a slot.
 
 mod aggregate;
 mod bitmap;
@@ -27,19 +27,21 @@ mod suggestions;
 mod text;
 mod wire;
 
-pub use aggregate::{Aggregation, Cell, Loaded, Loader, Pipeline, PipelineOptions, Source, Step, Table};
+pub use aggregate::{
+    Aggregation, Cell, Fusion, Hybrid, Loaded, Loader, Pipeline, PipelineOptions, Source, Step, Table,
+};
 pub use definition::{
-    Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition, Promise,
-    Sorting, Synonyms, TagOptions, TextOptions, Version,
+    Algorithm, Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition,
+    Promise, Sorting, Synonyms, TagOptions, TextOptions, VectorOptions, Version,
 };
 pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};
-pub use index::{Backlog, Index, Snapshot, Statistics};
+pub use index::{Backlog, Index, Snapshot, Statistics, VectorField};
 pub use marking::{Marker, Summary};
 pub use number::parse_number;
-pub use query::{Dialect, Expander, Query, QueryOptions, Word};
+pub use query::{Dialect, DocumentList, Expander, Query, QueryOptions, Word};
 pub use row::Row;
-pub use search::{Hit, Hits, Match, Matches, Order, Scorer, SearchOptions, SortValue};
+pub use search::{Hit, Hits, Match, Matches, Order, Original, Scorer, SearchOptions, SortValue, VectorReader};
 pub use shape::Coordinates;
 pub use suggestions::{Completion, Suggestion, Suggestions};
 pub use text::Language;

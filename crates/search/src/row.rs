@@ -3,12 +3,14 @@
 //! ```text
 //! values  the language, in one byte; for each field of the definition: 0 if it is missing, or 1, its values, and 0
 //!         With PAYLOAD_FIELD, the payload of a hash follows like another field
-//! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float
+//! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float.
+//!         All vectors of a field have one value, their hash. The row keeps the vectors apart
 //! ```
 
-use cairn_json::{Limits, Path, Value, View};
+use cairn_json::{Limits, Number, Path, Value, View};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::definition::{Definition, FieldKind};
+use crate::definition::{Definition, Field, FieldKind, VectorOptions};
 use crate::error::RowError;
 use crate::number::parse_number;
 use crate::place;
@@ -23,6 +25,8 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Default)]
 pub struct Row {
     pub(crate) values: Vec<u8>,
+    /// The numbers of the VECTOR fields that have values, each with its vectors.
+    vectors: Vec<(usize, Vec<u8>)>,
     pub(crate) score: f32,
     /// The number of fields of its definition. 0 unless the last reading has succeeded.
     pub(crate) field_count: usize,
@@ -73,6 +77,9 @@ impl Row {
             self.values.extend((!values.is_empty()).then_some(1));
             let mut push = |value| self.push_json(index, &field.kind, value);
             match values[..] {
+                _ if let FieldKind::Vector(options) = &field.kind => {
+                    self.push_vectors(index, vectors_of_values(index, &values, options)?)?;
+                }
                 [_, _, ..] if let FieldKind::Shape(_) = field.kind => {
                     return Err(RowError::WrongType { field: index, expected: "one string" });
                 }
@@ -95,6 +102,7 @@ impl Row {
 
     fn begin(&mut self, definition: &Definition, language: Option<Language>, score: Option<f64>) {
         self.values.clear();
+        self.vectors.clear();
         self.values.push(language.unwrap_or(definition.language).0);
         self.score = score.map(|score| score as f32).filter(|score| score.is_finite()).unwrap_or(definition.score);
         (self.field_count, self.expiry_ms) = (0, None);
@@ -109,6 +117,20 @@ impl Row {
         Ok(())
     }
 
+    /// Returns the vectors of a field, one after the other.
+    pub(crate) fn vectors_of(&self, field: usize) -> &[u8] {
+        self.vectors.iter().find(|(known, _)| *known == field).map_or(&[], |(_, vectors)| vectors)
+    }
+
+    fn push_vectors(&mut self, field: usize, vectors: Vec<u8>) -> Result<(), RowError> {
+        if !vectors.is_empty() {
+            self.push(field, &xxh3_64(&vectors).to_le_bytes())?;
+            self.vectors.push((field, vectors));
+        }
+        let bytes: usize = self.vectors.iter().map(|(_, vectors)| vectors.len()).sum();
+        if bytes > BYTES_MAX { Err(RowError::TooLarge { field }) } else { Ok(()) }
+    }
+
     fn push_text(&mut self, field: usize, kind: &FieldKind, text: &[u8]) -> Result<(), RowError> {
         let number = match kind {
             FieldKind::Text(_) | FieldKind::Tag(_) => return self.push(field, text),
@@ -116,6 +138,14 @@ impl Row {
                 let shape = Shape::parse(text, *coordinates)
                     .ok_or_else(|| RowError::InvalidShape { field, value: text.into() })?;
                 return self.push(field, &shape.stored_form(text));
+            }
+            FieldKind::Vector(options) => {
+                let (found, expected) = (text.len(), options.settings().vector_bytes());
+                return if found == expected {
+                    self.push_vectors(field, text.to_vec())
+                } else {
+                    Err(RowError::VectorSize { field, found, expected })
+                };
             }
             FieldKind::Numeric => {
                 parse_number(text).ok_or_else(|| RowError::InvalidNumber { field, value: text.into() })
@@ -137,6 +167,35 @@ impl Row {
             _ => Err(RowError::WrongType { field, expected: "a string" }),
         }
     }
+}
+
+/// Returns the vectors of a field of a JSON document, one after the other.
+pub(crate) fn json_vectors(root: Value<'_>, field: &Field, options: &VectorOptions) -> Result<Vec<u8>, RowError> {
+    let values = Path::parse(&field.identifier, &Limits::CLIENT).and_then(|path| path.select(root, &Limits::CLIENT));
+    vectors_of_values(0, &values.map_err(|error| RowError::Path { field: 0, error })?, options)
+}
+
+/// Each value must be null, or an array of numbers.
+fn vectors_of_values(field: usize, values: &[Value<'_>], options: &VectorOptions) -> Result<Vec<u8>, RowError> {
+    let (mut vectors, needs_integers) =
+        (Vec::with_capacity(options.settings().vector_bytes()), options.numbers.bytes() == 1);
+    let wrong_type = RowError::WrongType {
+        field,
+        expected: if needs_integers { "an array of integers" } else { "an array of numbers" },
+    };
+    for value in values.iter().filter(|value| !matches!(value.view(), View::Null)) {
+        let array = value.as_array().ok_or_else(|| wrong_type.clone())?;
+        if array.len() != options.dimension {
+            return Err(RowError::VectorSize { field, found: array.len(), expected: options.dimension });
+        } else if vectors.len() > BYTES_MAX {
+            return Err(RowError::TooLarge { field });
+        }
+        for item in array.values() {
+            let number = item.as_number().filter(|number| !needs_integers || !matches!(number, Number::Float(_)));
+            options.numbers.write(number.ok_or_else(|| wrong_type.clone())?.to_f64(), &mut vectors);
+        }
+    }
+    Ok(vectors)
 }
 
 /// Reads the fields of a row, one after the other.

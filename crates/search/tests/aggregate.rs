@@ -38,7 +38,8 @@ fn pipeline(index: &Index, text: &str) -> Result<Pipeline, AggregateError> {
 
 fn collect<'p>(index: &Index, pipeline: &'p Pipeline) -> Result<Aggregation<'p>, AggregateError> {
     let (snapshot, mut aggregation) = (index.snapshot().0, Aggregation::new(pipeline, 1));
-    let matches = snapshot.matches(&parse(index, "*")?, &BY_SCORE)?;
+    let query = parse(index, "*")?;
+    let matches = snapshot.matches(&query, &BY_SCORE)?;
     aggregation.add_matches::<AggregateError>(&matches, &mut |_| Ok(None), &|| false)?;
     Ok(aggregation)
 }
@@ -153,8 +154,8 @@ fn random_steps_have_the_same_total_on_any_number_of_shards() {
 fn a_row_has_the_values_of_one_version_of_its_key() {
     let index = &shards(&[(Some(1), Some(1))], 1)[0];
     let (pipeline, snapshot) = (pipeline(index, "LOAD 2 other n SORTBY 1 @g").unwrap(), index.snapshot().0);
-    let (matches, mut aggregation) =
-        (snapshot.matches(&parse(index, "*").unwrap(), &BY_SCORE).unwrap(), Aggregation::new(&pipeline, 1));
+    let query = parse(index, "*").unwrap();
+    let (matches, mut aggregation) = (snapshot.matches(&query, &BY_SCORE).unwrap(), Aggregation::new(&pipeline, 1));
     let changed =
         || Loaded { cells: vec![Some(b"x".to_vec().into())], new_row: Some(row(index, &[("g", "NEW"), ("n", "2")])) };
     aggregation.add_matches::<AggregateError>(&matches, &mut |_| Ok(Some(changed())), &|| false).unwrap();

@@ -23,6 +23,10 @@ pub enum Metric {
     Cosine,
 }
 
+impl Metric {
+    pub const ALL: [Metric; 3] = [Metric::Euclidean, Metric::InnerProduct, Metric::Cosine];
+}
+
 /// The form of each number in the body of a code. The values are stored in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coding {

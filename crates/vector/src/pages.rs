@@ -1,6 +1,6 @@
-//! An array of records whose copies share their memory. A change copies only one page and its group of pages.
+//! An array of rows whose copies share their memory. A change copies only one page and its group of pages.
 //!
-//! The array has no length of its own: its owner calls [`Pages::fit`]. Unused records have the default value.
+//! The array has no length of its own: its owner calls [`Pages::fit`]. Unused rows have the default value.
 
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
@@ -12,41 +12,41 @@ type Page<E> = Arc<[E]>;
 #[derive(Clone)]
 pub(crate) struct Pages<E> {
     groups: Vec<Arc<[Page<E>]>>,
-    /// Number of values in a record.
+    /// Number of values in a row.
     width: usize,
-    /// A full page has `1 << shift` records. If there is only one page, it can be smaller.
+    /// A full page has `1 << shift` rows. If there is only one page, it can be smaller.
     shift: u32,
-    /// Number of records.
+    /// Number of rows.
     capacity: usize,
 }
 
 impl<E: Clone + Default> Pages<E> {
-    /// A page has up to `page_bytes`, but at least one record.
+    /// A page has up to `page_bytes`, but at least one row.
     pub fn new(width: usize, page_bytes: usize) -> Pages<E> {
         Pages { groups: Vec::new(), width, shift: (page_bytes / (width * size_of::<E>())).max(1).ilog2(), capacity: 0 }
     }
 
-    /// Returns the group of a record, the page in this group, and the offset in this page.
+    /// Returns the group of a row, the page in this group, and the offset in this page.
     #[inline(always)]
-    fn place(&self, record: u32) -> (usize, usize, usize) {
-        let page = (record >> self.shift) as usize;
-        (page / GROUP_PAGES, page % GROUP_PAGES, (record as usize - (page << self.shift)) * self.width)
+    fn locate(&self, row: u32) -> (usize, usize, usize) {
+        let page = (row >> self.shift) as usize;
+        (page / GROUP_PAGES, page % GROUP_PAGES, (row as usize - (page << self.shift)) * self.width)
     }
 
     #[inline(always)]
-    pub fn get(&self, record: u32) -> &[E] {
-        let (group, page, offset) = self.place(record);
+    pub fn get(&self, row: u32) -> &[E] {
+        let (group, page, offset) = self.locate(row);
         &self.groups[group][page][offset..offset + self.width]
     }
 
-    pub fn get_mut(&mut self, record: u32) -> &mut [E] {
-        let (group, page, offset) = self.place(record);
+    pub fn get_mut(&mut self, row: u32) -> &mut [E] {
+        let (group, page, offset) = self.locate(row);
         &mut Arc::make_mut(&mut Arc::make_mut(&mut self.groups[group])[page])[offset..offset + self.width]
     }
 
-    /// Returns true if no copy of the array has the page of this record.
-    pub fn is_exclusive(&self, record: u32) -> bool {
-        let (group, page, _) = self.place(record);
+    /// Returns true if no copy of the array has the page of this row.
+    pub fn is_exclusive(&self, row: u32) -> bool {
+        let (group, page, _) = self.locate(row);
         let group = &self.groups[group];
         let is_exclusive = Arc::strong_count(group) == 1 && Arc::strong_count(&group[page]) == 1;
         // A copy that was just dropped must not see the changes that follow.
@@ -54,7 +54,7 @@ impl<E: Clone + Default> Pages<E> {
         is_exclusive
     }
 
-    /// Returns all records, also the unused ones.
+    /// Returns all rows, also the unused ones.
     pub fn iter(&self) -> impl Iterator<Item = &[E]> {
         self.groups.iter().flat_map(|group| group.iter()).flat_map(|page| page.chunks_exact(self.width))
     }
@@ -80,7 +80,7 @@ impl<E: Clone + Default> Pages<E> {
         }
     }
 
-    /// Grows or shrinks for `count` records. The count must differ by at most one from that of the last call.
+    /// Grows or shrinks for `count` rows. The count must differ by at most one from that of the last call.
     pub fn fit(&mut self, count: usize) {
         let (full, old, new) = (1 << self.shift, self.capacity, self.capacity_for(count));
         self.capacity = new;
@@ -90,8 +90,8 @@ impl<E: Clone + Default> Pages<E> {
             return self.groups = Vec::new();
         }
         let mut last = self.groups.pop().map_or(Vec::new(), |group| group.to_vec());
-        let filled = |start: &[E], records: usize| -> Page<E> {
-            (0..records * self.width).map(|at| start.get(at).cloned().unwrap_or_default()).collect()
+        let filled = |start: &[E], rows: usize| -> Page<E> {
+            (0..rows * self.width).map(|at| start.get(at).cloned().unwrap_or_default()).collect()
         };
         if old.max(new) <= full {
             last = vec![filled(last.first().map_or(&[], |page| page), new)];

@@ -1,13 +1,15 @@
-//! The options and the reply of FT.AGGREGATE, and the handlers of FT.CURSOR.
+//! The options and the replies of FT.AGGREGATE and FT.HYBRID, and the handlers of FT.CURSOR.
 
-use cairn_search::{Aggregation, Hit, Loaded, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
+use cairn_search::{Aggregation, Hit, Hybrid, Loaded, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
 
 use super::call::Call;
 use super::content::{Document, REPLY_BYTES_MAX};
-use super::hits::{REPLY_TOO_LARGE, write_head, write_tail};
+use super::hits::{REPLY_TOO_LARGE, write_head, write_tail, write_warnings};
+use super::hybrid;
 use super::matches::Stop;
 use super::scan::{Scan, WORKER_BYTES_MAX};
 use super::selection::{Arguments, Selection, Settings, error};
+use crate::base::clock::{self, RawTicks};
 use crate::base::number::parse_u64;
 use crate::base::random;
 use crate::engine::Engine;
@@ -23,7 +25,15 @@ pub(super) struct AggregateRequest<'a> {
     pub selection: Selection<'a>,
     pipeline: Pipeline,
     adds_scores: bool,
-    cursor: Option<CursorOptions>,
+    form: Form,
+}
+
+/// The form of the reply.
+#[derive(Clone, Copy)]
+enum Form {
+    Rows,
+    Cursor(CursorOptions),
+    Hybrid { started: RawTicks },
 }
 
 #[derive(Clone, Copy)]
@@ -52,8 +62,39 @@ impl CursorOptions {
 impl<'a> AggregateRequest<'a> {
     /// `args` is the whole command.
     pub fn parse(args: &'a [&'a [u8]], settings: Settings, index: &'a NamedDefinition) -> Result<Self, ReplyError> {
-        let (mut selection, mut steps) = (Selection::new(args[2], settings, index), Vec::new());
-        let (mut arguments, mut adds_scores, mut cursor) = (Arguments::new(&args[3..]), false, None);
+        AggregateRequest::parse_steps(
+            Selection::new(args[2], settings, index),
+            Arguments::new(&args[3..]),
+            None,
+            settings,
+            index,
+        )
+    }
+
+    /// `args` is the whole command.
+    pub fn parse_hybrid(
+        args: &'a [&'a [u8]],
+        settings: Settings,
+        index: &'a NamedDefinition,
+    ) -> Result<Self, ReplyError> {
+        let mut arguments = Arguments::new(&args[2..]);
+        if !arguments.skip_option("SEARCH") {
+            return Err(ReplyError::new("SEARCH must follow the name of the index"));
+        }
+        let mut selection = Selection::new(arguments.take(1)?[0], Settings { dialect: 2, ..settings }, index);
+        let hybrid = hybrid::parse_clauses(&mut arguments, &mut selection, &index.definition)?;
+        AggregateRequest::parse_steps(selection, arguments, Some(hybrid), settings, index)
+    }
+
+    fn parse_steps(
+        mut selection: Selection<'a>,
+        mut arguments: Arguments<'a>,
+        hybrid: Option<Hybrid<'a>>,
+        settings: Settings,
+        NamedDefinition { definition, .. }: &NamedDefinition,
+    ) -> Result<Self, ReplyError> {
+        let mut form = if hybrid.is_some() { Form::Hybrid { started: clock::raw_ticks() } } else { Form::Rows };
+        let (mut steps, mut adds_scores) = (Vec::new(), false);
         loop {
             if let Some(step) = Step::parse(&mut arguments.rest)? {
                 steps.push(step);
@@ -61,18 +102,22 @@ impl<'a> AggregateRequest<'a> {
             } else if !arguments.next_option() {
                 break;
             }
-            match arguments.option.as_str() {
-                "ADDSCORES" => adds_scores = true,
-                "WITHCURSOR" => cursor = Some(CursorOptions::parse(&mut arguments)?),
+            match (arguments.option.as_str(), hybrid) {
+                ("ADDSCORES", None) => adds_scores = true,
+                ("WITHCURSOR", None) => form = Form::Cursor(CursorOptions::parse(&mut arguments)?),
+                ("NOSORT", Some(_)) => {}
                 _ => selection.parse_option(&mut arguments)?,
             }
         }
-        let options = PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays() };
-        let pipeline = Pipeline::new(steps, &index.definition, options)?;
+        let has_vectors = definition.fields.iter().any(|field| field.vector_options().is_some());
+        let query = (has_vectors && hybrid.is_none()).then(|| selection.query(definition)).transpose()?;
+        let options =
+            PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays(), query: query.as_ref(), hybrid };
+        let pipeline = Pipeline::new(steps, definition, options)?;
         // A client expects all rows from a cursor.
-        (selection.lists_terms, selection.allows_part) =
-            (pipeline.needs_terms(), settings.allows_part && cursor.is_none());
-        Ok(AggregateRequest { selection, pipeline, adds_scores, cursor })
+        selection.allows_part = settings.allows_part && !matches!(form, Form::Cursor(_));
+        selection.lists_terms = pipeline.needs_terms();
+        Ok(AggregateRequest { selection, pipeline, adds_scores, form })
     }
 
     /// Runs the first stage on the matches of a scan.
@@ -119,11 +164,14 @@ impl<'a> AggregateRequest<'a> {
         index: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> CommandResult {
-        let Some(CursorOptions { count, idle_ms_max }) = self.cursor else {
-            return write_rows(&mut table, usize::MAX, call, reply);
-        };
-        let cursor = Cursor { id: 0, index: index.to_vec(), owner: call.owner(), table, count, idle_ms_max };
-        write_and_keep(engine, cursor, call, reply)
+        match self.form {
+            Form::Rows => write_rows(&mut table, usize::MAX, call, reply),
+            Form::Hybrid { started } => write_hybrid(table, started, call, reply),
+            Form::Cursor(CursorOptions { count, idle_ms_max }) => {
+                let cursor = Cursor { id: 0, index: index.to_vec(), owner: call.owner(), table, count, idle_ms_max };
+                write_and_keep(engine, cursor, call, reply)
+            }
+        }
     }
 }
 
@@ -138,6 +186,37 @@ fn write_value(reply: &mut ReplyWriter<'_>, value: &Scalar<'_>) {
     }
 }
 
+/// Removes the first row from the table, and writes it as a map.
+fn write_row(table: &mut Table, reply: &mut ReplyWriter<'_>) {
+    let (start, mut field_count) = (reply.len(), 0);
+    table.take_row(|name, value| {
+        reply.bulk(name);
+        write_value(reply, value);
+        field_count += 1;
+    });
+    reply.wrap_in_map(start, field_count);
+}
+
+fn write_hybrid(mut table: Table, started: RawTicks, call: &Call, reply: &mut ReplyWriter<'_>) -> CommandResult {
+    let reply_start = reply.len();
+    reply.map(4);
+    reply.simple("total_results");
+    reply.unsigned(table.total);
+    reply.simple("results");
+    reply.array(table.row_count());
+    while table.row_count() > 0 {
+        write_row(&mut table, reply);
+        if reply.len() - reply_start > call.reply_bytes_max {
+            return Err(REPLY_TOO_LARGE);
+        }
+    }
+    reply.simple("warnings");
+    write_warnings(reply, table.is_partial);
+    reply.simple("execution_time");
+    reply.double(clock::raw_ticks().nanos_since(started) as f64 / 1e6);
+    Ok(())
+}
+
 /// Removes up to `count` rows from the table, and writes them.
 fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWriter<'_>) -> CommandResult {
     let (count, reply_start) = (count.min(table.row_count()), reply.len());
@@ -147,13 +226,7 @@ fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWri
             reply.map(2);
             reply.simple("extra_attributes");
         }
-        let (start, mut field_count) = (reply.len(), 0);
-        table.take_row(|name, value| {
-            reply.bulk(name);
-            write_value(reply, value);
-            field_count += 1;
-        });
-        reply.wrap_in_map(start, field_count);
+        write_row(table, reply);
         if reply.protocol == Protocol::Resp3 {
             reply.simple("values");
             reply.array(0);

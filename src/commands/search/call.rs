@@ -37,6 +37,11 @@ pub fn aggregate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     query(cx, args, Kind::Aggregate)
 }
 
+/// FT.HYBRID index SEARCH query [option ...] VSIM @field $vector [option | step ...]
+pub fn hybrid(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    query(cx, args, Kind::Hybrid)
+}
+
 /// FT.TAGVALS index field
 pub fn tag_values(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     query(cx, args, Kind::TagValues)

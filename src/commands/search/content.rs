@@ -1,7 +1,7 @@
 //! Copies the values that a reply needs out of a hash or a JSON document.
 
 use cairn_json::{Document as _, Limits, Number, OwnedDocument, Path, Value, View, text};
-use cairn_search::{Cell, Definition, Field, FieldKind, Scalar, Sorting, Source, parse_number};
+use cairn_search::{Cell, Definition, Field, FieldKind, Original, Scalar, Sorting, Source, parse_number};
 
 use super::request::{Content, Request, Returned};
 use crate::base::number::{format_double, parse_i64};
@@ -51,6 +51,18 @@ impl<'a> Document<'a> {
                 View::String(string) => Some(string.to_vec()),
                 View::Number(_) | View::Array(_) | View::Object(_) => Some(text::of(*value)),
             }),
+        }
+    }
+
+    /// Calls `visit` with the value that has the vectors of a field, unless a hash lacks it.
+    pub fn visit_original(self, field: &Field, visit: &mut dyn FnMut(Original<'_>)) {
+        match self {
+            Document::Json(root) => visit(Original::Json(root)),
+            Document::Hash { hash, now_ms } => {
+                if let Some(found) = hash.get(&field.identifier).filter(|found| !found.is_expired(now_ms)) {
+                    visit(Original::Bytes(found.value.text().as_ref()));
+                }
+            }
         }
     }
 
@@ -117,10 +129,10 @@ fn select<'a>(root: Value<'a>, path: &[u8]) -> Vec<Value<'a>> {
 /// Gets a text field of the index with its value. Returns the value for the reply, or `None` to leave it unchanged.
 pub(super) type Mark<'m> = &'m mut dyn FnMut(&Field, &[u8]) -> Option<Vec<u8>>;
 
-/// Writes the map with the fields of a hit.
+/// Writes the map with the fields of a hit. As in Redis, its named distances come first.
 pub(super) fn write_fields(
     reply: &mut ReplyWriter<'_>,
-    document: Document<'_>,
+    (document, distances): (Document<'_>, &[(&[u8], f64)]),
     (definition, request): (&Definition, &Request<'_>),
     mut mark: Option<Mark<'_>>,
 ) {
@@ -133,9 +145,11 @@ pub(super) fn write_fields(
         reply.bulk_or_null(marked.as_deref().or(value));
         count += 1;
     };
+    let distance = |name: &[u8]| distances.iter().find(|(known, _)| *known == name).map(|(_, it)| Scalar::Number(*it));
     match &request.content {
         Content::Nothing => {}
         Content::Whole => {
+            distances.iter().for_each(|(name, it)| add(reply, name, name, Some(&Scalar::Number(*it).to_text())));
             // As in Redis, the field of SORTBY comes first.
             let sort_name = request.sort.map(|sort| sort.field);
             if let Some(field) = sort_name.and_then(|name| definition.find_field(name)).map(|at| &definition.fields[at])
@@ -144,13 +158,16 @@ pub(super) fn write_fields(
                 value.inspect(|value| add(reply, &field.name, &field.name, value.as_deref()));
             }
             document.for_each_field(definition, returns_arrays, |name, value| {
-                if sort_name != Some(name) || matches!(document, Document::Json(_)) {
+                if sort_name != Some(name) && distance(name).is_none() || matches!(document, Document::Json(_)) {
                     add(reply, name, name, Some(value));
                 }
             });
         }
         Content::Fields(fields) => {
             for Returned { source, name } in fields {
+                distance(source).inspect(|distance| add(reply, source, name, Some(&distance.to_text())));
+            }
+            for Returned { source, name } in fields.iter().filter(|field| distance(field.source).is_none()) {
                 // A request can name a large value many times. The caller refuses this reply.
                 if reply.len() > REPLY_BYTES_MAX {
                     break;

@@ -16,7 +16,8 @@ fn lines(call: &Call, kind: Kind, runner: &Runner<'_, '_>, args: &[&[u8]]) -> Re
     let index = known.find(args[1]).ok_or(NO_INDEX)?;
     let task = Task::parse(kind, args, call.settings, index)?;
     runner.leave_worker_if(task.selection().may_have_shape(&index.definition))?;
-    Ok(task.selection().query(&index.definition)?.explain(&index.definition))
+    let queries = [Some(task.selection().query(&index.definition)?), task.selection().vector_query(&index.definition)?];
+    Ok(queries.iter().flatten().flat_map(|query| query.explain(&index.definition)).collect())
 }
 
 /// FT.EXPLAIN index query [option ...]
@@ -39,12 +40,13 @@ pub fn explain_cli(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     })
 }
 
-/// FT.PROFILE index SEARCH | AGGREGATE [LIMITED] QUERY query [option ...]
+/// FT.PROFILE index SEARCH | AGGREGATE | HYBRID [LIMITED] QUERY query [option ...]
 pub fn profile(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_indexed_keys(cx)?;
     let kind = match &args[2].to_ascii_uppercase()[..] {
         b"SEARCH" => Kind::Search,
         b"AGGREGATE" => Kind::Aggregate,
+        b"HYBRID" => Kind::Hybrid,
         _ => return Err(ReplyError::new("No `SEARCH` or `AGGREGATE` provided")),
     };
     let (call, query_at) = (Call::new(cx, args), 4 + usize::from(args[3].eq_ignore_ascii_case(b"LIMITED")));

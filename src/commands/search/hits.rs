@@ -1,10 +1,11 @@
 //! Finds and writes the hits of FT.SEARCH.
 
 use cairn_search::{Cell, Decoder, Encoder, Field, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue};
+use smallvec::SmallVec;
 
 use super::content::{Document, Mark, REPLY_BYTES_MAX, write_fields};
 use super::matches::Stop;
-use super::request::{Content, Request};
+use super::request::{Content, Request, Sort};
 use super::scan::Scan;
 use crate::base::clock;
 use crate::base::number::format_double;
@@ -13,6 +14,9 @@ use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 pub(super) const REPLY_TOO_LARGE: ReplyError =
     ReplyError::new("ERR the reply is too large. Ask for fewer hits or fields");
+
+/// If a hit of a KNN clause with at most this count stops matching, the query begins again.
+const REPEATED_NEAREST_MAX: usize = 100;
 
 /// The requested hits, in the protocol of the client.
 #[derive(Default)]
@@ -35,6 +39,8 @@ struct Ranking<'s> {
 struct SentHit<'p> {
     score: f64,
     sort_value: Cell<'p>,
+    /// From the vector of the KNN clause.
+    distance: f64,
     /// The id and the slot.
     age: (u64, u64),
     bytes: &'p [u8],
@@ -44,11 +50,22 @@ pub(super) fn page(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAcce
     collect(scan, request, (request.offset, request.count), access, |_, _| {})
 }
 
-/// Returns the total, and the hits of this shard up to the end of the requested page.
+/// Returns the total, and the hits of this shard that can be on the requested page or before it.
 pub(super) fn part(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Vec<u8>, Stop> {
-    let (count, mut hits) = (if request.count == 0 { 0 } else { request.offset + request.count }, Encoder::default());
+    let (nearest, mut hits) = (scan.query.nearest(), Encoder::default());
+    let count = match nearest {
+        _ if request.count == 0 => 0,
+        // Only the coordinator knows which hits are among the nearest of all shards.
+        Some((list, count))
+            if distance_order(scan, request) != Some(Order::Distance { list, is_descending: false }) =>
+        {
+            count
+        }
+        _ => request.offset + request.count,
+    };
     let page = collect(scan, request, (0, count), access, |hit, bytes| {
         hits.float(hit.score);
+        hits.float(nearest.and_then(|(list, _)| scan.query.distance(list, hit.id)).unwrap_or(0.0));
         hits.cell(
             match hit.sort_value {
                 SortValue::Number(number) => Some(Scalar::Number(number)),
@@ -63,27 +80,36 @@ pub(super) fn part(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAcce
     })?;
     let mut head = Encoder::default();
     head.number(page.total);
+    head.number(nearest.map_or(u64::MAX, |(_, count)| count as u64));
     head.number(page.count as u64);
     Ok([head.finish(), hits.finish()].concat())
 }
 
 /// Returns `None` if a part is damaged.
 pub(super) fn join(request: &Request<'_>, parts: &[Vec<u8>]) -> Option<Page> {
-    let (mut page, mut hits) = (Page::default(), Vec::new());
+    let (mut page, mut hits, mut total_max) = (Page::default(), Vec::new(), u64::MAX);
     for part in parts {
         Decoder::read_all(part, |decoder| {
             page.total = page.total.saturating_add(decoder.number()?);
+            total_max = decoder.number()?;
             decoder.list::<(), ()>(|decoder| {
-                let (score, sort_value) = (decoder.float()?, decoder.cell()?);
+                let (score, distance, sort_value) = (decoder.float()?, decoder.float()?, decoder.cell()?);
                 hits.push(SentHit {
                     score,
                     sort_value,
+                    distance,
                     age: (decoder.number()?, decoder.number()?),
                     bytes: decoder.bytes()?,
                 });
                 Some(())
             })
         })?;
+    }
+    if page.total > total_max {
+        let distance = |hit: &SentHit<'_>| Scalar::Number(hit.distance);
+        hits.sort_by(|one, other| distance(one).total_order(&distance(other)).then(one.age.cmp(&other.age)));
+        hits.truncate(total_max as usize);
+        page.total = total_max;
     }
     // This is the order of `Order::Score` and of `Order::Field`.
     hits.sort_by(|one, other| {
@@ -145,6 +171,10 @@ fn collect(
             if written.is_some() {
                 written_count += 1;
                 on_hit(&hit, out.bytes_after(start));
+            } else if scan.query.nearest().is_some_and(|(_, count)| count <= REPEATED_NEAREST_MAX)
+                && !scan.may_have_moved(&hit)
+            {
+                return Err(Stop::Outdated);
             } else {
                 dropped_count += 1;
                 out.truncate(start);
@@ -160,6 +190,15 @@ fn collect(
     Ok(Page { total: total as u64, count: written_count, bytes, is_partial: false })
 }
 
+/// Returns the order if SORTBY names a distance.
+fn distance_order(scan: &Scan<'_>, request: &Request<'_>) -> Option<Order> {
+    let Sort { field, is_descending } = request.sort?;
+    scan.query
+        .distance_names()
+        .find(|(_, name)| *name == field)
+        .map(|(list, _)| Order::Distance { list, is_descending })
+}
+
 /// Returns at least the first `count` matches, if there are so many.
 fn rank<'s>(
     scan: &Scan<'s>,
@@ -169,7 +208,9 @@ fn rank<'s>(
 ) -> Result<Ranking<'s>, Stop> {
     let (snapshot, definition) = (scan.snapshot, scan.definition());
     let (mut order, mut count, mut sort_by_key) = (Order::Score, count.min(snapshot.document_count()), None);
-    if let Some(sort) = request.sort {
+    if let Some(by_distance) = distance_order(scan, request) {
+        order = by_distance;
+    } else if let Some(sort) = request.sort {
         let unknown = || ReplyError::with_quoted_bytes("Property `", sort.field, "` not loaded nor in schema");
         let at = definition.find_field(sort.field).ok_or_else(unknown)?;
         let field = &definition.fields[at];
@@ -288,7 +329,14 @@ fn write_hit(
                 .map_err(|error| outcome = Err(error))
                 .ok()
         };
-        write_fields(reply, document, (definition, request), marker.is_some().then_some::<Mark<'_>>(&mut mark));
+        let distance = |(list, name)| Some((name, scan.query.distance(list, hit.id)?));
+        let distances: SmallVec<[_; 1]> = scan.query.distance_names().filter_map(distance).collect();
+        write_fields(
+            reply,
+            (document, &distances),
+            (definition, request),
+            marker.is_some().then_some::<Mark<'_>>(&mut mark),
+        );
         outcome?;
     }
     if has_names {
@@ -324,9 +372,13 @@ pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64, is_partial: bo
         reply.simple("total_results");
         reply.unsigned(total);
         reply.simple("warning");
-        reply.array(is_partial.into());
-        if is_partial {
-            reply.simple(&QueryError::Stopped.to_string());
-        }
+        write_warnings(reply, is_partial);
+    }
+}
+
+pub(super) fn write_warnings(reply: &mut ReplyWriter<'_>, is_partial: bool) {
+    reply.array(is_partial.into());
+    if is_partial {
+        reply.simple(&QueryError::Stopped.to_string());
     }
 }

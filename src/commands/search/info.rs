@@ -1,6 +1,6 @@
 //! The commands that show definitions. Client libraries read some parts of FT.INFO by their position, so the order is that of Redis.
 
-use cairn_search::{Decoder, Definition, Encoder, Field, FieldKind, Language, Sorting};
+use cairn_search::{Algorithm, Decoder, Definition, Encoder, Field, FieldKind, Language, Sorting, VectorOptions};
 
 use super::NO_INDEX;
 use super::call::{Call, Runner, run_on_worker_or_pool};
@@ -64,6 +64,8 @@ pub(super) struct State {
     documents: u64,
     memory_bytes: u64,
     failure_count: u64,
+    /// The number of changes that the graphs of VECTOR fields still lack.
+    graph_backlog: u64,
     /// From 0 to 1. For several shards, the lowest.
     progress: f64,
     /// The time since the last use of a temporary index. For several shards, the lowest.
@@ -87,6 +89,7 @@ impl State {
             documents,
             memory_bytes,
             failure_count: failures.count,
+            graph_backlog: statistics.vector_backlog as u64,
             progress,
             idle_ms: live.idle_ms(),
             last_failure,
@@ -109,6 +112,7 @@ impl State {
             sum.documents += state.documents;
             sum.memory_bytes += state.memory_bytes;
             sum.failure_count += state.failure_count;
+            sum.graph_backlog += state.graph_backlog;
             sum.progress = sum.progress.min(state.progress);
             sum.idle_ms = sum.idle_ms.min(state.idle_ms);
             sum.last_failure = sum.last_failure.or(state.last_failure);
@@ -118,7 +122,7 @@ impl State {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        [self.documents, self.memory_bytes, self.failure_count, self.idle_ms]
+        [self.documents, self.memory_bytes, self.failure_count, self.graph_backlog, self.idle_ms]
             .into_iter()
             .for_each(|number| encoder.number(number));
         encoder.float(self.progress);
@@ -132,6 +136,7 @@ impl State {
                 documents: decoder.number()?,
                 memory_bytes: decoder.number()?,
                 failure_count: decoder.number()?,
+                graph_backlog: decoder.number()?,
                 idle_ms: decoder.number()?,
                 progress: decoder.float()?,
                 last_failure: decoder.list::<_, Vec<_>>(|it| it.bytes().map(<[u8]>::to_vec))?.try_into().ok(),
@@ -248,6 +253,7 @@ fn write_field(reply: &mut ReplyWriter<'_>, field: &Field) {
         FieldKind::Text(options) => map.entry("WEIGHT").double(options.weight),
         FieldKind::Tag(options) => map.text("SEPARATOR", options.separator.as_slice()),
         FieldKind::Shape(coordinates) => map.text("coord_system", coordinates.name()),
+        FieldKind::Vector(options) => write_vector_options(&mut map, options),
         FieldKind::Numeric | FieldKind::Geo => {}
     }
     let flags = given([
@@ -269,6 +275,23 @@ fn write_field(reply: &mut ReplyWriter<'_>, field: &Field) {
     }
 }
 
+fn write_vector_options(map: &mut Map<'_, '_>, options: &VectorOptions) {
+    map.text("algorithm", options.algorithm.name());
+    map.text("data_type", options.type_name());
+    map.entry("dim").unsigned(options.dimension as u64);
+    map.text("distance_metric", options.metric_name());
+    let names = match options.algorithm {
+        Algorithm::Flat => return,
+        Algorithm::Hnsw => ["M", "ef_construction"],
+        Algorithm::Vamana => ["graph_max_degree", "construction_window_size"],
+    };
+    map.entry(names[0]).unsigned(options.degree as u64);
+    map.entry(names[1]).unsigned(options.ef_construction as u64);
+    if options.algorithm == Algorithm::Vamana {
+        map.text("compression", "NO_COMPRESSION");
+    }
+}
+
 fn write_state(map: &mut Map<'_, '_>, state: State) {
     map.entry("num_docs").unsigned(state.documents);
     map.entry("total_index_memory_sz_mb").double(state.memory_bytes as f64 / BYTES_PER_MB);
@@ -281,4 +304,5 @@ fn write_state(map: &mut Map<'_, '_>, state: State) {
         map.text("last indexing error", reason);
         map.entry("last indexing error key").bulk(&key);
     });
+    map.entry("graph_backlog").unsigned(state.graph_backlog);
 }

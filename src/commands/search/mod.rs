@@ -14,6 +14,7 @@ mod content;
 mod define;
 mod explain;
 mod hits;
+mod hybrid;
 mod info;
 mod matches;
 mod request;
@@ -28,7 +29,7 @@ mod tests;
 
 pub use aggregate::{cursor_del, cursor_gc, cursor_read};
 use cairn_search::{DefinitionError, QueryError};
-pub use call::{aggregate, search, spell_check, tag_values};
+pub use call::{aggregate, hybrid, search, spell_check, tag_values};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use cluster::testing::read_as_each_message;
 pub use cluster::{shard_commit, shard_definitions, shard_info, shard_merge, shard_prepare, shard_purge, shard_query};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_search::{KeyType, NamedDefinition, Summary};
 
-use super::selection::{Arguments, Selection, Settings, error};
+use super::selection::{Arguments, Selection, Settings, error, field_operand};
 use crate::resp::ReplyError;
 
 pub(super) struct Request<'a> {
@@ -146,12 +146,8 @@ fn parse_summary<'a>(arguments: &mut Arguments<'a>) -> Result<ForFields<'a, Summ
 
 /// Returns the query `@field:[value ...]`.
 fn parse_filter(arguments: &mut Arguments<'_>, value_count: usize) -> Result<Vec<u8>, ReplyError> {
-    let mut query = b"@".to_vec();
-    for byte in arguments.take(1)?[0] {
-        query.extend((byte.is_ascii_punctuation() || *byte == b' ').then_some(b'\\'));
-        query.push(*byte);
-    }
-    Ok([&query[..], b":[", &arguments.take(value_count)?.join(&b' '), b"]"].concat())
+    let field = field_operand(arguments.take(1)?[0]);
+    Ok([&field[..], b":[", &arguments.take(value_count)?.join(&b' '), b"]"].concat())
 }
 
 /// Parses the list of RETURN. Of several fields with one name, only the first counts.

@@ -7,7 +7,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cairn_search::{Definition, Hit, Matches, Order, Query, Row, Scorer, SearchOptions, Snapshot};
+use cairn_search::{
+    Definition, DocumentList, Field, Hit, Matches, Order, Original, Query, Row, Scorer, SearchOptions, Snapshot,
+};
 
 use super::call::{Call, Deadline, Runner};
 use super::content::Document;
@@ -67,7 +69,8 @@ impl Scan<'_> {
         if is_on_worker && selection.may_have_shape(live.definition()) {
             return Err(Stop::Interrupted);
         }
-        let (query, stale_mark_count) = (selection.query(live.definition())?, live.stale_mark_count());
+        let (query, vector_query) = (selection.query(live.definition())?, selection.vector_query(live.definition())?);
+        let stale_mark_count = live.stale_mark_count();
         matches::wait_until_complete(engine, live, access, is_cancelled)?;
         live.note_use();
         deadline.start(selection.timeout_ms);
@@ -83,7 +86,7 @@ impl Scan<'_> {
         }
         let scope = scope.map(|(asked, layout)| Box::new(Scope { asked, slots: layout.answerable(asked), layout }));
         let missing_keys = RefCell::default();
-        let scan = Scan {
+        let mut scan = Scan {
             call,
             snapshot,
             query,
@@ -96,6 +99,15 @@ impl Scan<'_> {
             scope,
             missing_keys,
         };
+        if scan.query.has_vectors() {
+            scan.query.lists = scan.find_vectors(&scan.query, access)?;
+        }
+        if let Some((mut vector_query, part)) = vector_query.zip(selection.vector_part.as_ref()) {
+            vector_query.lists = scan.find_vectors(&vector_query, access)?;
+            let (queries, scorer) = ((&scan.query, &vector_query), Some(selection.scorer()));
+            scan.query =
+                scan.with_options(|it| snapshot.unite_best(queries, part.window, &SearchOptions { scorer, ..it }))?;
+        }
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
             return Err(Stop::Outdated);
@@ -197,6 +209,26 @@ impl Scan<'_> {
         })?
     }
 
+    fn note_missing(&self, hit: &Hit<'_>) {
+        if self.scope.is_some() {
+            self.missing_keys.borrow_mut().insert(hit.key.to_vec());
+        }
+    }
+
+    /// Returns the documents for the vector clauses of a query. After a timeout that the user accepts, there are none.
+    fn find_vectors(&self, query: &Query, access: &mut SlotAccess<'_, '_>) -> Result<Vec<DocumentList>, Stop> {
+        let now_ms = clock::unix_ms();
+        let mut read = |hit: &Hit<'_>, field: &Field, compare: &mut dyn FnMut(Original<'_>)| {
+            let visit = |entry: EntryRef<'_>| Document::of(entry, now_ms).map(|it| it.visit_original(field, compare));
+            if self.read_key(hit, access, visit)?.is_none() {
+                self.note_missing(hit);
+            }
+            Ok(())
+        };
+        let lists = self.with_options(|options| self.snapshot.find_vectors(query, &options, &mut read));
+        Ok(self.unless_late(lists)?.unwrap_or_default())
+    }
+
     /// Calls `read` with the value of a hit. Returns `None` if the key no longer matches; `read` may have run by then.
     /// If the key has changed since the snapshot, also returns its new row.
     pub fn read_document<R>(
@@ -215,8 +247,8 @@ impl Scan<'_> {
             let copy = document.cheap_copy();
             Some((new_row, copy.is_none().then(|| read(document)), copy))
         })?;
-        if found.is_none() && self.scope.is_some() {
-            self.missing_keys.borrow_mut().insert(hit.key.to_vec());
+        if found.is_none() {
+            self.note_missing(hit);
         }
         let Some((new_row, result, copy)) = found.flatten() else { return Ok(None) };
         if let Some(row) = &new_row

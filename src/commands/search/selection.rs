@@ -36,6 +36,7 @@ pub(super) struct Selection<'a> {
     dialect: usize,
     /// Further queries that a document must match.
     pub filters: Vec<Vec<u8>>,
+    pub vector_part: Option<VectorPart<'a>>,
     /// INKEYS, sorted.
     pub keys: Option<Vec<&'a [u8]>>,
     scorer: Scorer,
@@ -47,6 +48,21 @@ pub(super) struct Selection<'a> {
     pub allows_part: bool,
     /// `None` means no limit.
     pub timeout_ms: Option<u64>,
+}
+
+/// The second query of FT.HYBRID.
+pub(super) struct VectorPart<'a> {
+    pub text: Vec<u8>,
+    pub filter: Option<&'a [u8]>,
+    /// This many hits of each query count.
+    pub window: usize,
+}
+
+/// Returns `@name` for the text of a query.
+pub(super) fn field_operand(name: &[u8]) -> Vec<u8> {
+    let escaped =
+        |byte: &u8| (byte.is_ascii_punctuation() || *byte == b' ').then_some(b'\\').into_iter().chain([*byte]);
+    [b'@'].into_iter().chain(name.iter().flat_map(escaped)).collect()
 }
 
 pub(super) fn error(text: String) -> ReplyError {
@@ -89,6 +105,11 @@ impl<'a> Arguments<'a> {
         self.rest.first().is_some_and(|first| first.eq_ignore_ascii_case(word.as_bytes())) && self.take(1).is_ok()
     }
 
+    /// Takes the name of the next option if it is this one.
+    pub fn skip_option(&mut self, name: &str) -> bool {
+        self.rest.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes())) && self.next_option()
+    }
+
     /// Takes the name of the next option. Returns false at the end.
     pub fn next_option(&mut self) -> bool {
         let Some(option) = self.rest.split_off_first() else { return false };
@@ -104,6 +125,7 @@ impl<'a> Selection<'a> {
             query_options: QueryOptions { synonyms: Some(&index.synonyms), ..QueryOptions::default() },
             dialect: settings.dialect,
             filters: Vec::new(),
+            vector_part: None,
             keys: None,
             scorer: Scorer::Bm25,
             tanh_factor: DEFAULT_TANH_FACTOR,
@@ -181,7 +203,8 @@ impl<'a> Selection<'a> {
 
     /// Returns false if the query certainly has no shape.
     pub fn may_have_shape(&self, definition: &Definition) -> bool {
-        self.text.contains(&b'[') && definition.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
+        (self.text.contains(&b'[') || self.vector_part.is_some())
+            && definition.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
     }
 
     pub fn returns_arrays(&self) -> bool {
@@ -189,12 +212,22 @@ impl<'a> Selection<'a> {
     }
 
     pub fn query(&self, definition: &Definition) -> Result<Query, ReplyError> {
-        let dialect = if self.dialect == 1 { Dialect::First } else { Dialect::Second };
-        let options = QueryOptions { dialect, ..self.query_options };
-        let texts = [self.text].into_iter().chain(self.filters.iter().map(Vec::as_slice));
         let mut query =
-            Query::all_of(texts.map(|text| Query::parse(text, definition, &options)).collect::<Result<_, _>>()?);
+            self.all_of([self.text].into_iter().chain(self.filters.iter().map(Vec::as_slice)), definition)?;
         (query.payload, query.lists_terms) = (self.payload.to_vec(), self.lists_terms);
         Ok(query)
+    }
+
+    pub fn vector_query(&self, definition: &Definition) -> Result<Option<Query>, ReplyError> {
+        self.vector_part
+            .as_ref()
+            .map(|part| self.all_of([&part.text[..]].into_iter().chain(part.filter), definition))
+            .transpose()
+    }
+
+    fn all_of<'t>(&self, texts: impl Iterator<Item = &'t [u8]>, definition: &Definition) -> Result<Query, ReplyError> {
+        let dialect = if self.dialect == 1 { Dialect::First } else { Dialect::Second };
+        let options = QueryOptions { dialect, ..self.query_options };
+        Ok(Query::all_of(texts.map(|text| Query::parse(text, definition, &options)).collect::<Result<_, _>>()?)?)
     }
 }

@@ -25,10 +25,11 @@ pub(super) enum Kind {
     Aggregate,
     TagValues,
     SpellCheck,
+    Hybrid,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 4] = [Kind::Search, Kind::Aggregate, Kind::TagValues, Kind::SpellCheck];
+    pub const ALL: [Kind; 5] = [Kind::Search, Kind::Aggregate, Kind::TagValues, Kind::SpellCheck, Kind::Hybrid];
 }
 
 pub(super) enum Task<'a> {
@@ -67,6 +68,7 @@ impl<'a> Task<'a> {
         Ok(match kind {
             Kind::Search => Task::Search(Request::parse(args, settings, index)?),
             Kind::Aggregate => Task::Aggregate(AggregateRequest::parse(args, settings, index)?),
+            Kind::Hybrid => Task::Aggregate(AggregateRequest::parse_hybrid(args, settings, index)?),
             Kind::SpellCheck => Task::SpellCheck(SpellCheck::parse(args, settings, index)?),
             Kind::TagValues => {
                 let field = index.definition.find_field(args[2]).ok_or(ReplyError::new("No such field"))?;

@@ -108,7 +108,7 @@ fn bad_calls_change_nothing() {
     let mut server = server_with_index();
     for (line, error) in [
         ("FT.CREATE i SCHEMA a TAG", "-Index already exists"),
-        ("FT.CREATE j SCHEMA v VECTOR FLAT 0", "-VECTOR is not supported"),
+        ("FT.CREATE j SCHEMA v VECTOR FLAT 0", "-Missing mandatory parameter: VECTOR needs TYPE"),
         ("FT.ALTER i SCHEMA ADD g TAG t TAG", "-Duplicate field in schema - t"),
         ("FT.ALIASADD i i", "-Alias conflicts with an existing index name"),
         ("FT.ALIASDEL a", "-Alias does not exist"),

@@ -47,6 +47,7 @@ const FIELD: ArgSpec = block(
                 word("numeric", "NUMERIC"),
                 word("geo", "GEO"),
                 word("geoshape", "GEOSHAPE"),
+                word("vector", "VECTOR"),
             ],
         ),
         string("option").optional().multiple(),
@@ -197,6 +198,16 @@ pub static ROWS: &[CommandSpec] = &[
     row("ft.explaincli", -3, READONLY, search::explain_cli)
         .doc("1.0.0", "Like FT.EXPLAIN, with one element for each line.", "O(N), N: words")
         .args(QUERY),
+    row("ft.hybrid", -4, READONLY | SCANS_SLOTS, search::hybrid)
+        .doc("8.4.0", "Combines the best hits of a text query with the nearest vectors.", "O(N), N: matches")
+        .args(&[
+            INDEX,
+            string("query").token("SEARCH"),
+            block("vsim", &[string("field"), string("vector")]).token("VSIM"),
+            string("option-or-step").optional().multiple(),
+            PARAMS,
+            TIMEOUT,
+        ]),
     row("ft.info", 2, READONLY, search::info)
         .doc("1.0.0", "Returns the definition and the state of an index.", "O(N), N: fields")
         .args(&[INDEX]),

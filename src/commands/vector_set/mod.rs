@@ -4,7 +4,7 @@ mod read;
 mod search;
 mod write;
 
-use cairn_vector::{NumberType, Projection, Settings, VectorSet};
+use cairn_vector::{EF_MAX, NumberType, Projection, Settings, VectorSet};
 
 pub use self::read::*;
 pub use self::search::vsim;
@@ -18,7 +18,6 @@ use crate::store::vector_set::vector_set_of;
 
 const INVALID_VECTOR: ReplyError = ReplyError::new("ERR invalid vector specification");
 const INVALID_EF: ReplyError = ReplyError::new("ERR invalid EF");
-const EF_MAX: usize = 1_000_000;
 
 fn read_set<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<Option<&'k VectorSet>, ReplyError> {
     Ok(cx.keyspace.read_collection(key, ValueType::VectorSet)?.map(vector_set_of))

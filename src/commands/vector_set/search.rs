@@ -55,6 +55,7 @@ fn take_query(set: &VectorSet, arguments: &mut &[&[u8]]) -> Result<Vec<u8>, Repl
     } else {
         take_vector(arguments)?
     };
+    // As in Redis, a query with the dimension of the set counts as projected.
     if values.len() != settings.dimension {
         values =
             project(settings.projection.as_ref().ok_or_else(|| wrong_dimension(values.len(), settings))?, &values)?;
@@ -144,6 +145,7 @@ pub fn vsim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let is_late = || can_use_pool && clock::raw_ticks().nanos_since(started) > WORKER_NANOS_MAX;
         let (mut bytes, protocol) = (Vec::with_capacity(256), cx.reply.protocol);
         let write = || search.write(&mut ReplyWriter::new(&mut bytes, protocol), &is_late);
+        // If the slot is lost, the dispatcher runs the request again.
         let Ok(outcome) = cx.run_unlocked(args[1], write) else { return Ok(()) };
         if outcome.is_ok() {
             cx.reply.raw(&bytes);

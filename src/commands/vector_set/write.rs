@@ -120,10 +120,12 @@ pub fn vadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if let Some(stored) = set_for_change(cx, key)?.filter(|stored| stored.set.len() >= UNLOCKED_ELEMENTS_MIN) {
         let (id, view, mut insertion) = (stored.id, stored.set.view(), addition.begin(&stored.set)?);
         if cx.run_unlocked(key, || insertion.find_neighbors(view)).is_err() {
+            // The slot is lost. The dispatcher runs the request again.
             return Ok(());
         }
         planned = Some((id, insertion));
     }
+    // The key can have changed while the slot was unlocked. The plan is valid only for the same set.
     let mut new_set = None;
     let (id, set) = match set_for_change(cx, key)? {
         Some(stored) => (Some(stored.id), &stored.set),
@@ -179,7 +181,12 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     const INVALID: ReplyError = ReplyError::new("ERR the changes are invalid, or do not fit the vector set");
     let (key, changes) = (args[1], ParsedChanges::parse(args[2]).ok_or(INVALID)?);
     let old = cx.keyspace.collection_for_change(key, ValueType::VectorSet)?.map(vector_set_of);
-    if !changes.creation.as_ref().or(old.map(|set| set.settings())).is_some_and(|settings| changes.fit(settings)) {
+    if !changes
+        .creation
+        .as_ref()
+        .or(old.map(|set| set.settings()))
+        .is_some_and(|settings| changes.are_valid_for(settings))
+    {
         return Err(INVALID);
     }
     cx.engine().begin_newer_write(Feature::VectorSets, cx.session)?;

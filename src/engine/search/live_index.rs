@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use cairn_search::{Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics};
 use parking_lot::Mutex;
 
+use super::graphs::Graphs;
 use super::rows::read_row;
 use super::stale_slots::StaleSlots;
 use super::{Host, SlotAccess, SlotBusy};
@@ -33,6 +34,7 @@ pub(super) enum Origin {
 pub struct LiveIndex {
     pub name: Vec<u8>,
     pub(super) index: Index,
+    pub(super) graphs: Graphs,
     stale: StaleSlots,
     /// The number of slots that were stale at first.
     first_stale_count: usize,
@@ -70,13 +72,15 @@ impl LiveIndex {
     pub(super) fn new(
         named: &NamedDefinition,
         host: Arc<Host>,
-        origin: Origin,
+        (origin, replaced): (Origin, Option<&LiveIndex>),
         slots_with_keys: impl Iterator<Item = SlotId>,
     ) -> LiveIndex {
         let stale = StaleSlots::new(slots_with_keys);
+        let index = Index::new(named.definition.clone(), host.thread_count, random::below(u64::MAX));
         LiveIndex {
             name: named.name.clone(),
-            index: Index::new(named.definition.clone(), host.thread_count, random::below(u64::MAX)),
+            graphs: Graphs::new(&named.name, &index, replaced.map(|replaced| &replaced.graphs)),
+            index,
             first_stale_count: stale.count(),
             stale,
             is_rebuilding: AtomicBool::new(origin == Origin::Load),
@@ -214,6 +218,7 @@ impl LiveIndex {
         access: &mut SlotAccess<'_, '_>,
         hasher: &KeyHasher,
     ) -> Result<(), SlotBusy> {
+        self.host.engine.upgrade().inspect(|engine| self.graphs.load_once(engine));
         access.read(id, |db| {
             self.on_backlog(self.index.retain_in_slot(id.number(), |key| db.find(hasher.hash(key), key).is_some()));
         })?;
@@ -244,6 +249,9 @@ impl LiveIndex {
         let Some(claim) = self.stale.claim() else { return Ok(false) };
         self.refresh(claim.id, access, hasher).inspect_err(|SlotBusy| self.schedule())?;
         claim.finish();
+        if self.is_complete() && !self.graphs.is_empty() {
+            self.schedule();
+        }
         Ok(true)
     }
 
@@ -308,10 +316,14 @@ impl Job {
         let Some(engine) = live.host.engine.upgrade() else { return };
         live.jobs.lock().is_wanted = false;
         let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
-        let mut has_work = !live.is_closed();
+        let (mut has_work, mut has_linked) = (!live.is_closed(), false);
         while has_work && clock::steady_ms() < end_ms {
             // A merge copies its segments. This temporary memory must not cause evictions.
             has_work = memory::run_job(|| live.index.work()) || live.refresh_next(&mut access, hasher) == Ok(true);
+            // A loaded graph has nodes for keys that the index has not read yet.
+            if !has_work && live.is_complete() && live.index.work_on_graphs() {
+                (has_work, has_linked) = (true, true);
+            }
         }
         if live.is_complete() {
             live.is_rebuilding.store(false, Ordering::Relaxed);
@@ -323,6 +335,10 @@ impl Job {
         }
         drop(self);
         if has_work || live.jobs.lock().is_wanted {
+            live.schedule();
+        }
+        if has_work && has_linked {
+            // Another thread can help.
             live.schedule();
         }
     }

@@ -6,6 +6,7 @@
 
 pub mod cursors;
 pub mod exchange;
+mod graphs;
 mod live_index;
 pub mod rows;
 pub mod shards;
@@ -21,6 +22,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
 use self::cursors::Cursors;
+use self::graphs::GraphFiles;
 pub use self::live_index::LiveIndex;
 use self::live_index::Origin;
 use self::shards::Shards;
@@ -43,6 +45,7 @@ pub struct Indexes {
     host: OnceLock<Arc<Host>>,
     pub cursors: Cursors,
     pub shards: Shards,
+    graph_files: GraphFiles,
     /// For the queries that are too long for a worker.
     pub queries: Pool,
     /// Tells the first worker that a temporary index is idle.
@@ -51,8 +54,8 @@ pub struct Indexes {
 
 impl Default for Indexes {
     fn default() -> Indexes {
-        let (live, host, cursors, shards, idle_found) = Default::default();
-        Indexes { live, host, cursors, shards, queries: Pool::new(QUERY_THREADS_MAX), idle_found }
+        let (live, host, cursors, shards, graph_files, idle_found) = Default::default();
+        Indexes { live, host, cursors, shards, graph_files, queries: Pool::new(QUERY_THREADS_MAX), idle_found }
     }
 }
 
@@ -71,10 +74,12 @@ impl Engine {
         let host = || Arc::new(Host { engine: Arc::downgrade(self), pool: Pool::new(thread_count), thread_count });
         self.indexes.host.get_or_init(host);
         self.indexes.match_catalog(Origin::Load);
+        self.look_for_graph_files();
     }
 
-    /// Must be called regularly. Removes the idle cursors, and lets a worker remove the idle temporary indexes.
-    pub fn check_idle_indexes(&self) {
+    /// Must be called regularly. Saves graphs, removes idle cursors, and lets a worker remove idle temporary indexes.
+    pub fn maintain_indexes(&self) {
+        self.indexes.save_changed_graphs();
         self.indexes.cursors.remove_idle();
         let live = self.indexes.live.load();
         if self.is_replica() {
@@ -99,13 +104,23 @@ impl Indexes {
         let (catalog, old) = (engine.catalog.current(), self.all());
         let live = catalog.indexes.iter().map(|named| match self.find(&named.name) {
             Some(kept) if origin == Origin::Command && Arc::ptr_eq(kept.definition(), &named.definition) => kept,
-            _ => Arc::new(LiveIndex::new(named, host.clone(), origin, engine.keyspace.occupied.iter())),
+            replaced => Arc::new(LiveIndex::new(
+                named,
+                host.clone(),
+                (origin, replaced.as_deref()),
+                engine.keyspace.occupied.iter(),
+            )),
         });
         let live = Arc::new(live.collect::<Vec<_>>());
         self.live.store(live.clone());
         engine.keyspace.set_indexed(self.clone(), !live.is_empty());
         let is_kept = |index: &Arc<LiveIndex>| self.find(&index.name).is_some_and(|kept| Arc::ptr_eq(&kept, index));
-        old.iter().filter(|index| !is_kept(index)).for_each(LiveIndex::close);
+        for removed in old.iter().filter(|index| !is_kept(index)) {
+            removed.close();
+            if !removed.graphs.is_empty() {
+                self.graph_files.on_removed_graphs();
+            }
+        }
         live.iter().for_each(LiveIndex::schedule);
         if engine.cluster.is_enabled() && !catalog.indexes.is_empty() {
             exchange::wake(&engine);

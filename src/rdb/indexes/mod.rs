@@ -6,7 +6,11 @@
 //!        each with a count and groups; timeout in milliseconds; a count; aliases
 //! field  name; 1 and its path, or 0; type; options; its place among the sortable fields, or -1;
 //!        for TEXT its number and its weight; for TAG its flags and its separator;
-//!        for GEOSHAPE 0 if it is flat, or 1
+//!        for GEOSHAPE 0 if it is flat, or 1; for VECTOR the bytes of a vector, and a vector index
+//! vector index  FLAT; space; before version 25 a capacity and a block size. Or TIERED; HNSW or SVS; a threshold; space;
+//!        for HNSW a capacity before version 25, M and EF_CONSTRUCTION; for SVS a compression, the degree, the window of
+//!        the construction, and a reduced dimension; the breadth of a query; from version 25 on EPSILON
+//! space  the type of the numbers; the dimension; the metric; 1 if a document can have several vectors, or 0
 //! rule   HASH or JSON; a count; prefixes; for each of filter, language field, score field and payload field 1 and its
 //!        text, or 0; score; language; from version 24 on INDEXALL
 //! scdtype00  2, which means "after the keys"; a count; for each dictionary its name, a count, and words, each with 1.0
@@ -31,6 +35,8 @@ const NAME: &[u8; 9] = b"ft_index0";
 const WRITTEN_VERSION: u8 = 23;
 const READ_VERSIONS: RangeInclusive<u8> = 18..=26;
 const VERSION_WITH_INDEX_ALL: u8 = 24;
+/// Also the first version with EPSILON, and without capacities.
+const VERSION_WITH_SVS: u8 = 25;
 const DICTIONARIES_NAME: &[u8; 9] = b"scdtype00";
 const DICTIONARIES_VERSION: u8 = 1;
 const BEFORE_KEYS: u64 = 1;
@@ -57,6 +63,7 @@ mod index_flag {
     pub const SOUNDS: u64 = 1 << 10;
     pub const SKIPS_SCAN: u64 = 1 << 12;
     pub const FIELD_ALIAS: u64 = 1 << 14;
+    pub const VECTORS: u64 = 1 << 15;
     pub const SUFFIXES: u64 = 1 << 16;
     pub const SHAPES: u64 = 1 << 18;
 }
@@ -66,7 +73,15 @@ mod field_type {
     pub const NUMERIC: u64 = 2;
     pub const GEO: u64 = 4;
     pub const TAG: u64 = 8;
+    pub const VECTOR: u64 = 16;
     pub const SHAPE: u64 = 32;
+}
+
+mod algorithm {
+    pub const FLAT: u64 = 0;
+    pub const HNSW: u64 = 1;
+    pub const TIERED: u64 = 2;
+    pub const SVS: u64 = 3;
 }
 
 mod field_option {

@@ -3,10 +3,11 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use cairn_search::{Definition, Dictionary, Item, NamedDefinition, Synonyms};
+use cairn_search::{Algorithm, Definition, Dictionary, Item, NamedDefinition, Synonyms, VectorOptions};
 
 use super::{
-    DICTIONARIES_ID, LANGUAGES, READ_VERSIONS, VERSION_WITH_INDEX_ALL, field_option, field_type, index_flag, tag_flag,
+    DICTIONARIES_ID, LANGUAGES, READ_VERSIONS, VERSION_WITH_INDEX_ALL, VERSION_WITH_SVS, algorithm, field_option,
+    field_type, index_flag, tag_flag,
 };
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::RdbError;
@@ -134,6 +135,7 @@ impl Items {
             field_type::NUMERIC => schema.add("NUMERIC"),
             field_type::GEO => schema.add("GEO"),
             field_type::SHAPE => schema.add_option("GEOSHAPE", if self.integer()? == 0 { "FLAT" } else { "SPHERICAL" }),
+            field_type::VECTOR => self.vector_index(schema)?,
             field_type::TEXT => {
                 let (_number, weight) = (self.integer()?, self.double()?);
                 schema.add("TEXT");
@@ -160,6 +162,41 @@ impl Items {
             |bit: u64| options & bit != 0 && (bit != field_option::UNF || options & field_option::SORTABLE != 0);
         field_option::WORDS.iter().filter(|(bit, _)| is_given(*bit)).for_each(|(_, word)| schema.add(word));
         (options & !known == 0).then_some(())
+    }
+
+    fn skip_integers(&mut self, count: usize) -> Option<()> {
+        (0..count).try_for_each(|_| self.integer().map(drop))
+    }
+
+    fn vector_index(&mut self, schema: &mut Arguments) -> Option<()> {
+        let (_vector_bytes, mut number, mut options) = (self.integer()?, self.integer()?, Arguments::default());
+        if number == algorithm::TIERED {
+            number = self.integer()?;
+            self.skip_integers(1)?;
+        }
+        options.add_option("TYPE", VectorOptions::TYPE_NAMES.get(self.integer()? as usize)?);
+        options.add_option("DIM", self.integer()?.to_string());
+        options.add_option("DISTANCE_METRIC", VectorOptions::METRIC_NAMES.get(self.integer()? as usize)?);
+        let capacities = usize::from(self.version < VERSION_WITH_SVS);
+        let (algorithm, unused_count) = match number {
+            algorithm::FLAT => (Algorithm::Flat, 1 + 2 * capacities),
+            algorithm::HNSW => (Algorithm::Hnsw, 1 + capacities),
+            algorithm::SVS => (Algorithm::Vamana, 2),
+            _ => return None,
+        };
+        self.skip_integers(unused_count)?;
+        if let Some([degree, construction, runtime]) = algorithm.graph_options() {
+            // 0 stands for the default.
+            let mut add = |name, value: f64| (value > 0.0).then(|| options.add_option(name, value.to_string()));
+            add(degree, self.integer()? as f64);
+            add(construction, self.integer()? as f64);
+            self.skip_integers((algorithm == Algorithm::Vamana).into())?;
+            add(runtime, self.integer()? as f64);
+            add("EPSILON", if self.version < VERSION_WITH_SVS { 0.0 } else { self.double()? });
+        }
+        schema.add("VECTOR");
+        schema.add_list(algorithm.name(), options.0);
+        Some(())
     }
 
     fn rule(&mut self, arguments: &mut Arguments) -> Option<()> {

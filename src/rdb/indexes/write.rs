@@ -2,11 +2,13 @@
 
 use std::io::{self, Write};
 
-use cairn_search::{Coordinates, Definition, Dictionary, Field, FieldKind, Item, NamedDefinition, Sorting};
+use cairn_search::{
+    Algorithm, Coordinates, Definition, Dictionary, Field, FieldKind, Item, NamedDefinition, Sorting, VectorOptions,
+};
 
 use super::{
-    AFTER_KEYS, BEFORE_KEYS, DICTIONARIES_ID, LANGUAGES, NAME, NO_TIMEOUT, WRITTEN_VERSION, field_option, field_type,
-    index_flag, tag_flag,
+    AFTER_KEYS, BEFORE_KEYS, DICTIONARIES_ID, LANGUAGES, NAME, NO_TIMEOUT, VERSION_WITH_INDEX_ALL, VERSION_WITH_SVS,
+    WRITTEN_VERSION, algorithm, field_option, field_type, index_flag, tag_flag,
 };
 use crate::types::rdb::format::opcode;
 use crate::types::rdb::module_data::{self, tag};
@@ -18,12 +20,12 @@ const FEW_TEXT_FIELDS_MAX: usize = 32;
 /// Redis also accepts the dictionaries before the keys.
 pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, all: &[Item]) -> io::Result<()> {
     let (indexes, dictionaries): (Vec<&Item>, _) = all.iter().partition(|item| matches!(item, Item::Index(_)));
-    let parts =
-        [(module_data::id(NAME, WRITTEN_VERSION), BEFORE_KEYS, indexes), (DICTIONARIES_ID, AFTER_KEYS, dictionaries)];
+    let version = if indexes.iter().any(|item| needs_newer_form(item)) { VERSION_WITH_SVS } else { WRITTEN_VERSION };
+    let parts = [(module_data::id(NAME, version), BEFORE_KEYS, indexes), (DICTIONARIES_ID, AFTER_KEYS, dictionaries)];
     for (id, place, part) in parts.into_iter().filter(|(_, _, part)| !part.is_empty()) {
         encoder.write_byte(opcode::MODULE_AUX)?;
         encoder.write_length(id)?;
-        let mut items = Items(encoder);
+        let mut items = Items(encoder, version);
         items.unsigned(place)?;
         items.unsigned(part.len() as u64)?;
         part.into_iter().try_for_each(|item| match item {
@@ -35,7 +37,13 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, all: &[Item]) -> io::Result<
     Ok(())
 }
 
-struct Items<'e, W>(&'e mut RdbEncoder<W>);
+/// The output, and the version of the indexes.
+struct Items<'e, W>(&'e mut RdbEncoder<W>, u8);
+
+fn needs_newer_form(item: &Item) -> bool {
+    let Item::Index(index) = item else { return false };
+    index.definition.fields.iter().filter_map(Field::vector_options).any(VectorOptions::needs_newer_form)
+}
 
 fn bits<const N: usize>(choices: [(bool, u64); N]) -> u64 {
     choices.into_iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, bit)| all | bit)
@@ -64,6 +72,7 @@ fn flags_of(definition: &Definition) -> u64 {
         (fields.iter().any(|field| is_text(field) && field.has_suffix_hint), index_flag::SUFFIXES),
         (fields.iter().any(has_sounds), index_flag::SOUNDS),
         (fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_))), index_flag::SHAPES),
+        (fields.iter().any(|field| field.vector_options().is_some()), index_flag::VECTORS),
         (definition.idle_seconds_max.is_some(), index_flag::TEMPORARY),
     ])
 }
@@ -101,7 +110,7 @@ impl<W: Write> Items<'_, W> {
         self.text(name)?;
         self.unsigned(flags_of(definition) | bits([(has_synonyms, index_flag::SYNONYMS)]))?;
         self.unsigned(definition.fields.len() as u64)?;
-        (0..definition.fields.len()).try_for_each(|at| self.field(&definition.fields[at], &definition.fields[..at]))?;
+        (0..definition.fields.len()).try_for_each(|at| self.field(definition, at))?;
         self.rule(definition)?;
         if let Some(words) = &definition.stop_words {
             self.unsigned(words.len() as u64)?;
@@ -120,7 +129,8 @@ impl<W: Write> Items<'_, W> {
         aliases.iter().try_for_each(|alias| self.text(alias))
     }
 
-    fn field(&mut self, field: &Field, earlier: &[Field]) -> io::Result<()> {
+    fn field(&mut self, definition: &Definition, at: usize) -> io::Result<()> {
+        let (field, earlier) = (&definition.fields[at], &definition.fields[..at]);
         let count = |counts: fn(&Field) -> bool| earlier.iter().filter(|field| counts(field)).count() as u64;
         let is_sortable = |field: &Field| field.sorting != Sorting::None;
         self.text(&field.name)?;
@@ -131,6 +141,7 @@ impl<W: Write> Items<'_, W> {
             FieldKind::Numeric => field_type::NUMERIC,
             FieldKind::Geo => field_type::GEO,
             FieldKind::Shape(_) => field_type::SHAPE,
+            FieldKind::Vector(_) => field_type::VECTOR,
         })?;
         self.unsigned(bits([
             (is_sortable(field), field_option::SORTABLE),
@@ -155,7 +166,36 @@ impl<W: Write> Items<'_, W> {
                 self.bytes(&[options.separator.unwrap_or(0)])
             }
             FieldKind::Shape(coordinates) => self.unsigned((*coordinates == Coordinates::Spherical).into()),
+            FieldKind::Vector(options) => self.vector_index(options, field.may_select_several(definition.key_type)),
             FieldKind::Numeric | FieldKind::Geo => Ok(()),
+        }
+    }
+
+    fn vector_index(&mut self, options: &VectorOptions, has_several: bool) -> io::Result<()> {
+        let space = [options.numbers as u64, options.dimension as u64, options.metric as u64, has_several.into()];
+        let [degree, construction, runtime] =
+            [options.degree, options.ef_construction, options.ef_runtime].map(|it| it as u64);
+        let capacities = usize::from(self.1 < VERSION_WITH_SVS);
+        // Redis takes 0 for the default.
+        let numbers = match options.algorithm {
+            Algorithm::Flat => [&[algorithm::FLAT][..], &space, &[0, 0][..2 * capacities]].concat(),
+            Algorithm::Hnsw => [
+                &[algorithm::TIERED, algorithm::HNSW, 0][..],
+                &space,
+                &[0][..capacities],
+                &[degree, construction, runtime],
+            ]
+            .concat(),
+            Algorithm::Vamana => {
+                [&[algorithm::TIERED, algorithm::SVS, 0][..], &space, &[0, degree, construction, 0, runtime]].concat()
+            }
+        };
+        self.unsigned(options.settings().vector_bytes() as u64)?;
+        numbers.into_iter().try_for_each(|number| self.unsigned(number))?;
+        if options.algorithm == Algorithm::Flat || self.1 < VERSION_WITH_SVS {
+            Ok(())
+        } else {
+            self.double(options.epsilon)
         }
     }
 
@@ -169,6 +209,7 @@ impl<W: Write> Items<'_, W> {
         }
         self.double(definition.score.into())?;
         let language = LANGUAGES.split(' ').position(|name| name == definition.language.name());
-        self.unsigned(language.expect("Redis has each language of Cairn") as u64)
+        self.unsigned(language.expect("Redis has each language of Cairn") as u64)?;
+        if self.1 >= VERSION_WITH_INDEX_ALL { self.unsigned(0) } else { Ok(()) }
     }
 }

@@ -174,6 +174,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"COMMAND", Reply::Array(_), Reply::Array(_)) if subcommand == b"LIST" => {
             sorted(tested, 1) == sorted(oracle, 1)
         }
+        // Each server draws the levels of the elements.
+        (b"VINFO", _, _) if !tested.is_error() && !oracle.is_error() => {
+            without_field(tested, "max-level") == without_field(oracle, "max-level")
+        }
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
         // The oracle has only vector sets.
@@ -319,7 +323,7 @@ fn with_plain_scores(page: &[Reply]) -> Vec<Reply> {
 
 /// Returns a reply without the field `name` in all of its maps, and in its arrays of names and values.
 fn without_field(reply: &Reply, name: &str) -> Reply {
-    let is_kept = |key: &Reply| *key != Reply::bulk(name);
+    let is_kept = |key: &Reply| *key != Reply::bulk(name) && *key != Reply::Status(name.into());
     match reply {
         Reply::Map(pairs) => {
             let kept = pairs.iter().filter(|(key, _)| is_kept(key));

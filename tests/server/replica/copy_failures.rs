@@ -188,11 +188,11 @@ fn the_user_names_the_server_of_a_json_write_with_two_meanings() {
 
 #[test]
 fn an_index_that_cairn_lacks_counts_as_data_of_a_module() {
-    let lines = "_FT._CREATEIFNX v SCHEMA a VECTOR FLAT 0\n_FT._ALIASADDIFNX a v\n_FT._CREATEIFNX i SCHEMA a TAG
-        MULTI\nHSET k a x\n_FT._ALTERIFNX i SCHEMA ADD b VECTOR FLAT 0\nEXEC";
+    let lines = "_FT._CREATEIFNX v SCHEMA a SPARSE\n_FT._ALIASADDIFNX a v\n_FT._CREATEIFNX i SCHEMA a TAG
+        MULTI\nHSET k a x\n_FT._ALTERIFNX i SCHEMA ADD b SPARSE\nEXEC";
     let mut refusing = Server::spawn_on(&with_append_only_file(lines), &[]);
     assert_eq!(refusing.wait_exit(), Some(1));
-    assert!(refusing.log().contains("VECTOR is not supported") && refusing.log().contains("rdb-load-skip-modules"));
+    assert!(refusing.log().contains("Invalid field type") && refusing.log().contains("rdb-load-skip-modules"));
     let server = Server::start_on(&with_append_only_file(lines), &["--rdb-load-skip-modules", "yes"]);
     check(&mut server.client(), "FT._LIST => [+i]\nFT.SEARCH i @a:{x} NOCONTENT => [:1 \"k\"]");
 }

@@ -31,7 +31,7 @@ pub fn check(client: &mut Client, conversation: &str) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (command, expected) = match line.split_once("=>") {
+        let (command, expected) = match line.split_once(" =>") {
             Some((command, expected)) => (command.trim(), Some(expected.trim())),
             None => (line, None),
         };

@@ -100,10 +100,10 @@ impl Server {
     }
 
     /// Starts a server with an additional environment variable.
-    pub fn start_with_variable(name: &str, value: &str) -> Server {
+    pub fn start_with_variable(name: &str, value: &str, arguments: &[&str]) -> Server {
         let mut command = Command::new(server_binary());
         command.env(name, value);
-        Server::start_command(command, None, &[])
+        Server::start_command(command, None, arguments)
     }
 
     /// Starts a server that can have `limit` open files. It cannot raise this limit, even as root.

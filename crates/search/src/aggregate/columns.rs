@@ -35,7 +35,7 @@ impl<'s> Column<'s> {
         match pipeline.inputs.iter().find(|(_, known)| *known == column)?.0 {
             Input::Number(field) => Some(Column::Numbers(&inverted.fields[field].numbers)),
             Input::Text(field, _) => Some(Column::Texts(&inverted.fields[field].texts)),
-            Input::Key | Input::Score | Input::Terms => None,
+            Input::Key | Input::Score | Input::Terms | Input::Listed(_) => None,
         }
     }
 

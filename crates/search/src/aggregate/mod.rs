@@ -12,11 +12,13 @@ mod arrange;
 mod columns;
 mod group;
 mod pipeline;
+mod ranking;
 mod reducers;
 mod run;
 mod steps;
 
 pub use self::pipeline::{Pipeline, PipelineOptions, Source};
+pub use self::ranking::{Fusion, Hybrid};
 pub use self::run::{Aggregation, Loaded, Loader, Table};
 pub use self::steps::Step;
 use crate::error::AggregateError;

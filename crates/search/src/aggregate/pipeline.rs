@@ -1,10 +1,12 @@
 //! Gives each value of a pipeline its own column, and divides the steps into stages. All rows have the same columns.
 
+use super::ranking::{Hybrid, Ranking};
 use super::reducers::Reducer;
 use super::steps::{Kind, ReducerCall, SortKey, Step};
 use crate::definition::{Definition, FieldKind, KeyType, Sorting};
 use crate::error::AggregateError as Error;
 use crate::expression::{Expression, MATCHED_TERMS};
+use crate::query::Query;
 
 const STEPS_MAX: usize = 1024;
 const COLUMNS_MAX: usize = 4096;
@@ -12,11 +14,15 @@ const COLUMNS_MAX: usize = 4096;
 const SORTED_ROWS: usize = 10;
 
 #[derive(Clone, Copy, Default)]
-pub struct PipelineOptions {
+pub struct PipelineOptions<'a> {
     /// ADDSCORES: the rows have the property `__score`.
     pub adds_scores: bool,
     /// A loaded JSON path shows all its values, as an array. The steps still use its first value.
     pub shows_arrays: bool,
+    /// The query, if it can have vectors. The rows have its named distances.
+    pub query: Option<&'a Query>,
+    /// For FT.HYBRID. Its matches are those of [`Snapshot::unite_best`](crate::Snapshot::unite_best).
+    pub hybrid: Option<Hybrid<'a>>,
 }
 
 /// A value that the index lacks, so the caller must read it from the key.
@@ -36,6 +42,8 @@ pub(super) enum Input {
     Key,
     Score,
     Terms,
+    /// The number of the document in one of the lists of the query.
+    Listed(usize),
     /// The first value of the field with this number.
     Number(usize),
     Text(usize, Sorting),
@@ -110,6 +118,8 @@ pub struct Pipeline {
     pub(super) source_columns: Vec<usize>,
     /// There is at least one.
     pub(super) stages: Vec<Stage>,
+    /// If it is set, the first stage only collects the rows for it.
+    pub(super) ranking: Option<Ranking>,
     /// In the order of the reply.
     pub(super) properties: Vec<Property>,
     /// The column of [`Source::Whole`], if the reply shows it.
@@ -119,24 +129,43 @@ pub struct Pipeline {
 struct Builder<'d> {
     pipeline: Pipeline,
     definition: &'d Definition,
-    options: PipelineOptions,
+    options: PipelineOptions<'d>,
+    /// Names with their columns. Like the fields of the index, they are in the reply only if a step uses them.
+    hidden: Vec<(&'static [u8], usize)>,
     /// The steps of the next stage.
     steps: Vec<RowStep>,
     has_groups: bool,
 }
 
 impl Pipeline {
-    pub fn new(steps: Vec<Step<'_>>, definition: &Definition, options: PipelineOptions) -> Result<Pipeline, Error> {
+    pub fn new(steps: Vec<Step<'_>>, definition: &Definition, options: PipelineOptions<'_>) -> Result<Pipeline, Error> {
         if steps.len() > STEPS_MAX {
             return Err(Error::TooMany(STEPS_MAX, "steps"));
         }
-        let mut builder =
-            Builder { pipeline: Pipeline::default(), definition, options, steps: Vec::new(), has_groups: false };
+        let mut builder = Builder {
+            pipeline: Pipeline::default(),
+            definition,
+            options,
+            hidden: Vec::new(),
+            steps: Vec::new(),
+            has_groups: false,
+        };
         if options.adds_scores {
             let column = builder.input(Input::Score)?;
             builder.define(b"__score", [column; 2], false);
         }
+        let has_step = |is_match: fn(&Kind<'_>) -> bool| steps.iter().any(|step| is_match(&step.0));
+        let needs_limit = options.hybrid.is_some() && !has_step(|step| matches!(step, Kind::Limit { .. }));
+        match options.hybrid {
+            Some(hybrid) => {
+                builder.add_hybrid(hybrid, has_step(|step| matches!(step, Kind::Load(_) | Kind::LoadAll)))?
+            }
+            None => options.query.into_iter().try_for_each(|query| builder.add_distances(query))?,
+        }
         steps.into_iter().try_for_each(|step| builder.add(step.0))?;
+        if needs_limit {
+            builder.arrangement().count.get_or_insert(SORTED_ROWS);
+        }
         if builder.pipeline.stages.is_empty() || !builder.steps.is_empty() {
             builder.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
         }
@@ -154,6 +183,46 @@ impl Pipeline {
 }
 
 impl Builder<'_> {
+    fn add_distances(&mut self, query: &Query) -> Result<(), Error> {
+        for (list, name) in query.distance_names() {
+            let distance = self.input(Input::Listed(list))?;
+            self.define(name, [distance; 2], false);
+            if let Some((_, count)) = query.nearest().filter(|(nearest, _)| *nearest == list) {
+                self.begin_with(Ranking::Nearest { count, distance });
+            }
+        }
+        Ok(())
+    }
+
+    /// Without LOAD, the reply has the key and the combined score.
+    fn add_hybrid(
+        &mut self,
+        Hybrid { fusion, counts, metric, names }: Hybrid<'_>,
+        has_load: bool,
+    ) -> Result<(), Error> {
+        let (scores, combined) = ([self.input(Input::Listed(0))?, self.input(Input::Listed(1))?], self.new_column()?);
+        self.hidden = vec![(b"__key", self.input(Input::Key)?), (b"__score", combined)];
+        for (name, column) in
+            self.hidden.clone().into_iter().take(if has_load { 0 } else { 1 + usize::from(names[2].is_none()) })
+        {
+            self.define(name, [column; 2], false);
+        }
+        for (name, column) in names.into_iter().zip([scores[0], scores[1], combined]) {
+            name.inspect(|name| self.define(name, [column; 2], false));
+        }
+        self.begin_with(Ranking::Hybrid { fusion, counts, metric, scores, combined });
+        Ok(())
+    }
+
+    fn begin_with(&mut self, ranking: Ranking) {
+        self.pipeline.ranking = Some(ranking);
+        self.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
+    }
+
+    fn hidden_column(&self, name: &[u8]) -> Option<usize> {
+        self.hidden.iter().find(|(known, _)| *known == name && !self.has_groups).map(|(_, column)| *column)
+    }
+
     fn add(&mut self, step: Kind<'_>) -> Result<(), Error> {
         match step {
             Kind::LoadAll | Kind::Load(_) if self.has_groups => return Err(Error::LoadAfterGroups),
@@ -185,7 +254,8 @@ impl Builder<'_> {
 
     /// As in Redis, all SORTBY and LIMIT steps between two GROUPBY steps act at the place of the first one.
     fn arrangement(&mut self) -> &mut Arrangement {
-        if !matches!(self.pipeline.stages.last(), Some(Stage { collection: Collection::Rows(_), .. })) {
+        let last = self.pipeline.stages[self.pipeline.ranking.is_some().into()..].last();
+        if !matches!(last, Some(Stage { collection: Collection::Rows(_), .. })) {
             self.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
         }
         match self.pipeline.stages.last_mut() {
@@ -285,6 +355,7 @@ impl Builder<'_> {
         }
         let has_whole = self.pipeline.whole.is_some();
         let column = match self.definition.find_field(name).map(|at| (at, &self.definition.fields[at])) {
+            None if let Some(column) = self.hidden_column(name) => column,
             Some((at, field)) if !self.has_groups => match (&field.kind, field.sorting) {
                 (FieldKind::Numeric, _) => self.input(Input::Number(at))?,
                 (FieldKind::Geo | FieldKind::Shape(_), _) | (_, Sorting::None) => {
@@ -317,6 +388,7 @@ impl Builder<'_> {
         let field = self.definition.find_field(source).map(|at| (at, &self.definition.fields[at]));
         let identifier = field.map_or(source, |(_, field)| &field.identifier).to_vec();
         let columns = match field.map(|(at, field)| (at, &field.kind, field.sorting)) {
+            None if let Some(column) = self.hidden_column(source) => [column; 2],
             None if source == b"__key" => [self.input(Input::Key)?; 2],
             Some((at, FieldKind::Numeric, _)) if is_hash => [self.input(Input::Number(at))?; 2],
             Some((at, FieldKind::Text(_) | FieldKind::Tag(_), Sorting::Unchanged)) if is_hash => {

@@ -132,6 +132,7 @@ impl<'p> Aggregation<'p> {
             row[column] = match (input, &new_row) {
                 (Input::Key, _) => Some(Scalar::Text(found.key().into())),
                 (Input::Score, _) => Some(Scalar::Number(found.score)),
+                (Input::Listed(list), _) => matches.listed(list, found).map(Scalar::Number),
                 (Input::Terms, _) => {
                     Some(Scalar::List(matches.terms(found).into_iter().map(|it| shown_term(it).into()).collect()))
                 }
@@ -206,6 +207,10 @@ impl<'p> Aggregation<'p> {
     pub fn finish(self, must_stop: &dyn Fn() -> bool) -> Result<Table, Error> {
         let (pipeline, seed, meter) = (self.pipeline, self.seed, Meter::new(must_stop));
         let (mut total, mut rows) = self.end_stage()?;
+        if let Some(ranking) = &pipeline.ranking {
+            rows = ranking.apply(rows);
+            total = rows.len() as u64;
+        }
         for stage in &pipeline.stages[1..] {
             let mut next = Aggregation::of_stage(pipeline, stage, total, seed);
             (0..).zip(rows).try_for_each(|(number, mut row)| next.add_row((number, 0), &mut row, &meter))?;

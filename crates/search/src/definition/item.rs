@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Definition, Synonyms};
+use super::{Definition, Field, Synonyms, VectorOptions};
 
 const INDEX_START: &[u8] = b"#!index 1\n";
 const DICTIONARY_START: &[u8] = b"#!dictionary 1\n";
@@ -69,7 +69,9 @@ impl Item {
 
     /// Returns true if Redis Stack cannot load the item.
     pub fn needs_redis_8(&self) -> bool {
-        matches!(self, Item::Index(index) if index.definition.language.name() == "tagalog")
+        let Item::Index(NamedDefinition { definition, .. }) = self else { return false };
+        let mut vectors = definition.fields.iter().filter_map(Field::vector_options);
+        definition.language.name() == "tagalog" || vectors.any(VectorOptions::needs_redis_8)
     }
 
     /// Returns the commands that create the item. An index begins with the command `create`.

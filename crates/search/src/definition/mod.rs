@@ -6,13 +6,17 @@ mod parse;
 mod promise;
 mod set;
 mod synonyms;
+mod vector;
 
 use std::collections::BTreeSet;
+
+use cairn_json::{Limits, Path};
 
 pub use self::item::{Dictionary, Item, ItemName, NamedDefinition};
 pub use self::promise::Promise;
 pub use self::set::{Change, Definitions, Version};
 pub use self::synonyms::Synonyms;
+pub use self::vector::{Algorithm, VectorOptions};
 use crate::expression::Expression;
 use crate::shape::Coordinates;
 use crate::text::Language;
@@ -78,6 +82,7 @@ pub enum FieldKind {
     Numeric,
     Geo,
     Shape(Coordinates),
+    Vector(VectorOptions),
 }
 
 impl FieldKind {
@@ -88,6 +93,7 @@ impl FieldKind {
             FieldKind::Numeric => "NUMERIC",
             FieldKind::Geo => "GEO",
             FieldKind::Shape(_) => "GEOSHAPE",
+            FieldKind::Vector(_) => "VECTOR",
         }
     }
 }
@@ -130,12 +136,21 @@ pub struct TagOptions {
 }
 
 impl Field {
+    pub fn vector_options(&self) -> Option<&VectorOptions> {
+        if let FieldKind::Vector(options) = &self.kind { Some(options) } else { None }
+    }
+
+    /// Returns true if the field is a JSON path that can select several values.
+    pub fn may_select_several(&self, key_type: KeyType) -> bool {
+        key_type == KeyType::Json && Path::parse(&self.identifier, &Limits::CLIENT).is_ok_and(|path| !path.is_static())
+    }
+
     /// Returns true if the index can sort by this field without the keys.
     pub fn has_order(&self) -> bool {
         match self.kind {
             FieldKind::Numeric => true,
             FieldKind::Text(_) | FieldKind::Tag(_) => self.sorting != Sorting::None,
-            FieldKind::Geo | FieldKind::Shape(_) => false,
+            FieldKind::Geo | FieldKind::Shape(_) | FieldKind::Vector(_) => false,
         }
     }
 }

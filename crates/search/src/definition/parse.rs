@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cairn_json::{Limits, Path};
 
-use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions};
+use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions, VectorOptions};
 use crate::error::DefinitionError as Error;
 use crate::expression::Expression;
 use crate::number::{parse_count, parse_number};
@@ -188,7 +188,12 @@ impl Definition {
                 let named = [Coordinates::Flat, Coordinates::Spherical].into_iter().find(|it| rest.skip(it.name()));
                 Ok(FieldKind::Shape(named.unwrap_or(Coordinates::Spherical)))
             }
-            b"VECTOR" => Err(Error::Unsupported("VECTOR")),
+            b"VECTOR" => {
+                let (algorithm, count) = (rest.next(), rest.next().and_then(parse_count));
+                let found = algorithm.zip(count.and_then(|count| rest.0.split_off(..count)));
+                let (algorithm, pairs) = found.ok_or(Error::MissingValue("VECTOR"))?;
+                VectorOptions::parse(algorithm, pairs).map(FieldKind::Vector)
+            }
             _ => Err(Error::InvalidType(name.into())),
         }
     }
@@ -275,6 +280,11 @@ impl Field {
                 }
             }
             FieldKind::Numeric | FieldKind::Geo | FieldKind::Shape(_) => {}
+            FieldKind::Vector(_) => {
+                let is_given = rest.skip("INDEXMISSING");
+                self.indexes_missing |= is_given;
+                return Ok(is_given);
+            }
         }
         let has_terms = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
         if rest.skip("SORTABLE") {

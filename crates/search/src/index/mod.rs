@@ -14,6 +14,7 @@ mod keys;
 mod merge_policy;
 mod partition;
 mod snapshot;
+mod vectors;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,6 +26,8 @@ use self::keys::KeyRef;
 use self::partition::{Job, Partition};
 pub(crate) use self::snapshot::SegmentVersion;
 pub use self::snapshot::Snapshot;
+pub use self::vectors::VectorField;
+pub(crate) use self::vectors::VectorSnapshot;
 use crate::definition::Definition;
 use crate::row::Row;
 use crate::segment::Segment;
@@ -32,6 +35,7 @@ use crate::segment::Segment;
 pub struct Index {
     definition: Arc<Definition>,
     partitions: Box<[PartitionLock]>,
+    vector_fields: Box<[Arc<VectorField>]>,
     last_id: AtomicU64,
     prefers_merge: AtomicBool,
     seed: u64,
@@ -73,13 +77,23 @@ pub struct Statistics {
     pub memory_bytes: usize,
     /// The part of `memory_bytes` that belongs to removed documents. Merges free it.
     pub garbage_bytes: usize,
+    /// The number of vectors that wait for [`Index::work_on_graphs`].
+    pub vector_backlog: usize,
 }
 
 impl Index {
     /// `seed` must be random, so that users cannot choose keys or words with equal hashes.
     pub fn new(definition: Arc<Definition>, partition_count: usize, seed: u64) -> Index {
         let partitions = (0..partition_count.max(1)).map(|_| PartitionLock::default()).collect();
-        Index { definition, partitions, last_id: AtomicU64::new(0), prefers_merge: AtomicBool::new(false), seed }
+        let vector_fields = VectorField::all_of(&definition);
+        Index {
+            definition,
+            partitions,
+            vector_fields,
+            last_id: AtomicU64::new(0),
+            prefers_merge: AtomicBool::new(false),
+            seed,
+        }
     }
 
     pub fn definition(&self) -> &Arc<Definition> {
@@ -104,7 +118,13 @@ impl Index {
         let fingerprint = xxh3_64_with_seed(&row.values, self.seed ^ u64::from(row.score.to_bits()));
         let key = self.key_ref(slot, key);
         // The lock makes the ids of a partition ascend.
-        self.lock(slot).put(key, row, fingerprint, || self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
+        let (mut partition, mut of_vectors) = (self.lock(slot), Backlog::None);
+        let new_id = |old| {
+            let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+            of_vectors = self.replace_vectors(slot, old, Some((id, row)));
+            id
+        };
+        partition.put(key, row, fingerprint, new_id).max(of_vectors)
     }
 
     /// Returns the id of the present document of a key. It changes with each change of the indexed values.
@@ -115,13 +135,13 @@ impl Index {
 
     pub fn remove(&self, slot: u16, key: &[u8]) -> Backlog {
         let key = self.key_ref(slot, key);
-        self.lock(slot).remove(key)
+        self.lock(slot).remove(key, |id| self.replace_vectors(slot, Some(id), None))
     }
 
     /// Removes the documents of a slot for whose keys `is_kept` returns false. It runs under the lock of the
     /// partition, so it must not use the index.
     pub fn retain_in_slot(&self, slot: u16, is_kept: impl FnMut(&[u8]) -> bool) -> Backlog {
-        self.lock(slot).retain_in_slot(slot, is_kept)
+        self.lock(slot).retain_in_slot(slot, is_kept, |id| self.replace_vectors(slot, Some(id), None))
     }
 
     /// Returns up to `count` keys whose [`Row::expiry_ms`] is before `now_ms`. Before a search, the caller must update
@@ -137,11 +157,16 @@ impl Index {
 
     /// Returns the current documents. Locks all partitions together. Later changes do not affect the snapshot.
     pub fn snapshot(&self) -> (Snapshot, Backlog) {
-        let mut parts = Vec::new();
+        let (mut parts, mut partition_ends, mut backlog) = (Vec::new(), Vec::new(), Backlog::None);
         let mut partitions: Vec<_> = self.partitions.iter().map(|partition| partition.0.lock()).collect();
-        let backlogs = partitions.iter_mut().map(|partition| partition.add_parts(&mut parts));
-        let backlog = backlogs.max().expect("there is a partition");
-        (Snapshot { definition: self.definition.clone(), seed: self.seed, parts }, backlog)
+        for partition in &mut partitions {
+            backlog = backlog.max(partition.add_parts(&mut parts));
+            partition_ends.push(parts.len());
+        }
+        let view =
+            |field: &Arc<VectorField>| VectorSnapshot { field: field.clone(), view: field.vectors.read().view() };
+        let vectors = self.vector_fields.iter().map(view).collect();
+        (Snapshot { definition: self.definition.clone(), seed: self.seed, parts, partition_ends, vectors }, backlog)
     }
 
     /// Inverts or merges some segments. Returns false if no work is left, apart from that of other threads.
@@ -174,6 +199,10 @@ impl Index {
     pub fn statistics(&self) -> Statistics {
         let mut total = Statistics::default();
         self.partitions.iter().for_each(|partition| partition.0.lock().add_statistics(&mut total));
+        for vectors in self.vector_fields.iter().map(|field| field.vectors.read()) {
+            total.memory_bytes += vectors.memory_bytes();
+            total.vector_backlog += vectors.backlog();
+        }
         total
     }
 }

@@ -129,7 +129,14 @@ impl Partition {
         self.documents.is_behind()
     }
 
-    pub fn put(&mut self, key: KeyRef<'_>, row: &Row, fingerprint: u64, new_id: impl FnOnce() -> u64) -> Backlog {
+    /// If the key needs a new document, calls `new_id` with the id of the old one.
+    pub fn put(
+        &mut self,
+        key: KeyRef<'_>,
+        row: &Row,
+        fingerprint: u64,
+        new_id: impl FnOnce(Option<u64>) -> u64,
+    ) -> Backlog {
         let (old, mut backlog) = (self.find(key), Backlog::None);
         if let Some((id, address)) = old {
             if self.documents.fingerprint(address) == fingerprint {
@@ -139,7 +146,7 @@ impl Partition {
             self.expiries.set(id, None);
             backlog = self.documents.remove(address);
         }
-        let (id, tail) = (new_id(), &mut self.documents.tail);
+        let (id, tail) = (new_id(old.map(|(id, _)| id)), &mut self.documents.tail);
         tail.push(id, key.slot, key.key, row, fingerprint);
         self.keys.change(key, old.map(|(id, _)| id), Some(id));
         self.expiries.set(id, row.expiry_ms);
@@ -147,21 +154,27 @@ impl Partition {
         if is_full { backlog.max(self.documents.close_tail()) } else { backlog }
     }
 
-    pub fn remove(&mut self, key: KeyRef<'_>) -> Backlog {
+    /// Calls `on_removed` with the id of the document.
+    pub fn remove(&mut self, key: KeyRef<'_>, on_removed: impl Fn(u64) -> Backlog) -> Backlog {
         let Some((id, address)) = self.find(key) else { return Backlog::None };
         self.keys.change(key, Some(id), None);
         self.expiries.set(id, None);
-        self.documents.remove(address)
+        self.documents.remove(address).max(on_removed(id))
     }
 
-    pub fn retain_in_slot(&mut self, slot: u16, mut is_kept: impl FnMut(&[u8]) -> bool) -> Backlog {
+    pub fn retain_in_slot(
+        &mut self,
+        slot: u16,
+        mut is_kept: impl FnMut(&[u8]) -> bool,
+        on_removed: impl Fn(u64) -> Backlog,
+    ) -> Backlog {
         let mut backlog = Backlog::None;
         self.keys.retain_in_slot(slot, |id| {
             let address = self.documents.address(id);
             let is_kept = is_kept(self.documents.key(address));
             if !is_kept {
                 self.expiries.set(id, None);
-                backlog = backlog.max(self.documents.remove(address));
+                backlog = backlog.max(self.documents.remove(address)).max(on_removed(id));
             }
             is_kept
         });

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::VectorSnapshot;
 use crate::bitmap::Bitmap;
 use crate::definition::Definition;
 use crate::segment::{Inverted, Segment};
@@ -58,9 +59,21 @@ pub struct Snapshot {
     pub(crate) definition: Arc<Definition>,
     pub(crate) seed: u64,
     pub(crate) parts: Vec<SegmentVersion>,
+    /// For each partition, the end of its segments in `parts`.
+    pub(super) partition_ends: Vec<usize>,
+    pub(crate) vectors: Vec<VectorSnapshot>,
 }
 
 impl Snapshot {
+    /// Returns the place of a segment in `parts`, and the number of the document in it. The document can be removed.
+    pub(crate) fn locate(&self, id: u64, slot: u16) -> Option<(usize, u32)> {
+        let partition = usize::from(slot) % self.partition_ends.len();
+        let start = partition.checked_sub(1).map_or(0, |before| self.partition_ends[before]);
+        let parts = &self.parts[start..self.partition_ends[partition]];
+        let index = parts.partition_point(|part| part.segment.id(0) <= id).checked_sub(1)?;
+        Some((start + index, parts[index].segment.find(id)?))
+    }
+
     pub fn document_count(&self) -> usize {
         self.parts.iter().map(SegmentVersion::live_count).sum()
     }

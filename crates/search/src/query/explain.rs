@@ -2,12 +2,13 @@
 
 use std::ops::Bound;
 
-use super::{AndForm, Closeness, Kind, Node, Query};
+use super::{AndForm, Closeness, Kind, Node, Query, VectorClause, Wanted};
 use crate::definition::{Definition, FieldKind, FieldSet};
 use crate::text::{Pattern, WildcardPart, shown_term};
 
 struct Lines<'d> {
     definition: &'d Definition,
+    clauses: &'d [VectorClause],
     lines: Vec<String>,
     depth: usize,
 }
@@ -15,8 +16,16 @@ struct Lines<'d> {
 impl Query {
     /// No line has a control character.
     pub fn explain(&self, definition: &Definition) -> Vec<String> {
-        let mut lines = Lines { definition, lines: Vec::new(), depth: 0 };
-        lines.node(&self.root);
+        let mut lines = Lines { definition, clauses: &self.clauses, lines: Vec::new(), depth: 0 };
+        match (self.nearest(), &self.root.kind) {
+            (None, _) => lines.node(&self.root),
+            (Some((clause, _)), Kind::All) => lines.node(&Kind::Vector(clause).into()),
+            (Some((clause, _)), _) => {
+                lines.block("VECTOR {", |lines| lines.node(&self.root));
+                let text = format!(" => {{{}}}", lines.clause(clause));
+                lines.lines.last_mut().expect("a block has lines").push_str(&text);
+            }
+        }
         lines.lines
     }
 }
@@ -72,6 +81,16 @@ impl Lines<'_> {
         crate::error::Excerpt::from(&name[..]).to_string()
     }
 
+    fn clause(&self, number: usize) -> String {
+        let VectorClause { field, wanted, name, .. } = &self.clauses[number];
+        let wanted = match wanted {
+            Wanted::Nearest(count) => format!("K={count} nearest vectors"),
+            Wanted::Within(radius) => format!("Vectors that are within {radius} distance radius"),
+        };
+        let name = name.as_deref().map(|name| format!(", yields distance as `{}`", crate::error::Excerpt::from(name)));
+        format!("{wanted} in field @{}{}", self.name(*field), name.unwrap_or_default())
+    }
+
     /// Returns `@one|other:`, or nothing for all fields.
     fn prefix(&self, fields: FieldSet) -> String {
         let is_in =
@@ -114,6 +133,7 @@ impl Lines<'_> {
                 self.line(&format!("GEOSHAPE{{@{} {relation:?}}}", self.name(*field)))
             }
             Kind::Missing { field } => self.line(&format!("ISMISSING{{{}}}", self.name(*field))),
+            Kind::Vector(clause) => self.line(&format!("VECTOR {{{}}}", self.clause(*clause))),
             Kind::And { children, form: AndForm::Phrase, .. } => self.nodes("EXACT {", children),
             Kind::And { children, closeness, .. } => {
                 self.nodes("INTERSECT {", children);

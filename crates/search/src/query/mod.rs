@@ -4,11 +4,13 @@ mod explain;
 mod lexer;
 mod operands;
 mod parser;
+mod vector;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 pub(crate) use self::operands::PATTERN_BYTES_MAX;
+pub(crate) use self::vector::{VectorClause, Wanted};
 use crate::definition::{Definition, FieldKind, FieldSet, Synonyms};
 use crate::error::QueryError;
 use crate::place::Circle;
@@ -64,7 +66,13 @@ impl QueryOptions<'_> {
 /// A parsed query. It is valid only for the definition with which it was parsed.
 #[derive(Clone, Debug)]
 pub struct Query {
+    /// With a KNN clause, this is its filter.
     pub(crate) root: Node,
+    /// The ranges of vectors, and then the KNN clause.
+    pub(crate) clauses: Vec<VectorClause>,
+    /// For each clause, its documents. [`Snapshot::find_vectors`](crate::Snapshot::find_vectors) gives them. A missing
+    /// list is empty.
+    pub lists: Vec<DocumentList>,
     /// PAYLOAD, for [`Scorer::Hamming`](crate::Scorer::Hamming).
     pub payload: Vec<u8>,
     /// True if each [`Match`](crate::Match) needs the terms that it has, for the function `matched_terms`.
@@ -73,21 +81,57 @@ pub struct Query {
 
 impl Query {
     pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Result<Query, QueryError> {
-        Ok(Query::of(parser::parse(text, definition, options)?.unwrap_or(Kind::Nothing.into())))
+        let (root, clauses) = parser::parse(text, definition, options)?;
+        Ok(Query { clauses, ..Query::of(root.unwrap_or(Kind::Nothing.into())) })
     }
 
-    /// Returns a query for the documents that match all `queries`.
-    pub fn all_of(queries: Vec<Query>) -> Query {
+    /// Returns a query for the documents that match all `queries`. Only the first one may compare vectors.
+    pub fn all_of(mut queries: Vec<Query>) -> Result<Query, QueryError> {
+        if queries[1..].iter().any(Query::has_vectors) {
+            return Err(QueryError::TooMany(0, "vectors in a filter"));
+        }
+        let clauses = std::mem::take(&mut queries[0].clauses);
         let mut children: Vec<Node> = queries.into_iter().map(|query| query.root).collect();
         let root = match children.len() {
             1 => children.remove(0),
             _ => Kind::And { children, closeness: Closeness::default(), form: AndForm::Sealed }.into(),
         };
-        Query::of(root)
+        Ok(Query { clauses, ..Query::of(root) })
+    }
+
+    /// Returns a query for the documents of some lists.
+    pub(crate) fn any_of(lists: Vec<DocumentList>) -> Query {
+        let root = Kind::Or((0..lists.len()).map(|list| Kind::Vector(list).into()).collect());
+        Query { lists, ..Query::of(root.into()) }
     }
 
     fn of(root: Node) -> Query {
-        Query { root, payload: Vec::new(), lists_terms: false }
+        Query { root, clauses: Vec::new(), lists: Vec::new(), payload: Vec::new(), lists_terms: false }
+    }
+
+    /// Returns a copy without clauses and lists.
+    pub(crate) fn bare(&self) -> Query {
+        Query::of(self.root.clone())
+    }
+
+    pub fn has_vectors(&self) -> bool {
+        !self.clauses.is_empty()
+    }
+
+    /// Returns the number of the KNN clause, and how many documents it asks for.
+    pub fn nearest(&self) -> Option<(usize, usize)> {
+        let Wanted::Nearest(count) = self.clauses.last()?.wanted else { return None };
+        Some((self.clauses.len() - 1, count))
+    }
+
+    /// Returns the clauses whose distances have names, by their numbers.
+    pub fn distance_names(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        self.clauses.iter().enumerate().filter_map(|(number, clause)| Some((number, clause.name.as_deref()?)))
+    }
+
+    /// Returns the distance of a document in the list of a clause.
+    pub fn distance(&self, list: usize, id: u64) -> Option<f64> {
+        self.lists.get(list)?.value(id)
     }
 
     /// Returns the whole words of the query, in their order.
@@ -100,6 +144,19 @@ impl Query {
             true
         });
         words
+    }
+}
+
+/// Documents with a number for each, such as their distance from a vector.
+#[derive(Clone, Debug)]
+pub struct DocumentList {
+    /// The id, the slot and the number of each document, in the order of the ids.
+    pub(crate) values: Vec<(u64, u16, f64)>,
+}
+
+impl DocumentList {
+    pub(crate) fn value(&self, id: u64) -> Option<f64> {
+        self.values.binary_search_by_key(&id, |(id, ..)| *id).ok().map(|at| self.values[at].2)
     }
 }
 
@@ -198,6 +255,8 @@ pub(crate) enum Kind {
     Missing {
         field: usize,
     },
+    /// The documents of one of [`Query::lists`].
+    Vector(usize),
     And {
         children: Vec<Node>,
         closeness: Closeness,

@@ -28,7 +28,7 @@ const SHAPES_MAX: usize = 64;
 pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
 impl<'a> Parser<'a> {
-    fn parameter(&self, name: &[u8]) -> Result<&'a [u8], QueryError> {
+    pub fn parameter(&self, name: &[u8]) -> Result<&'a [u8], QueryError> {
         self.parameters.get(name).copied().ok_or_else(|| QueryError::UnknownParameter(name.into()))
     }
 
@@ -254,7 +254,7 @@ impl<'a> Parser<'a> {
         Ok(index.map_or(Kind::Nothing, |field| Kind::Tags { field, patterns }).into())
     }
 
-    fn number(&mut self) -> Result<f64, QueryError> {
+    pub fn number(&mut self) -> Result<f64, QueryError> {
         let is_negative = std::iter::from_fn(|| self.skip(b'-').then_some(())).count() % 2 == 1;
         let (offset, text) = (self.lexer.start, self.take_text("a number")?);
         let number = parse_number(&text).ok_or_else(|| QueryError::InvalidValue {

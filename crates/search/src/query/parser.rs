@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::lexer::{Lexer, Term, Token};
-use super::{AndForm, Closeness, Dialect, Kind, Node, QueryOptions, text_fields};
+use super::{AndForm, Closeness, Dialect, Kind, Node, QueryOptions, VectorClause, text_fields};
 use crate::definition::{Definition, FieldKind, FieldSet};
 use crate::error::QueryError;
 use crate::number::parse_number;
@@ -57,9 +57,14 @@ pub(super) struct Parser<'a> {
     /// How many fields the query has named so far.
     pub field_count: usize,
     pub shape_count: usize,
+    pub clauses: Vec<VectorClause>,
 }
 
-pub(super) fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Parsed {
+pub(super) fn parse(
+    text: &[u8],
+    definition: &Definition,
+    options: &QueryOptions<'_>,
+) -> Result<(Option<Node>, Vec<VectorClause>), QueryError> {
     let named = text_fields(definition, |field, _| options.text_fields.contains(&&field.name[..]));
     let mut parser = Parser {
         lexer: Lexer::new(text, options.dialect),
@@ -74,9 +79,19 @@ pub(super) fn parse(text: &[u8], definition: &Definition, options: &QueryOptions
         operand_bytes: 0,
         field_count: 0,
         shape_count: 0,
+        clauses: Vec::new(),
     };
     let root = if parser.lexer.token == Token::End { None } else { parser.whole()? };
-    if parser.lexer.token == Token::End { Ok(root) } else { Err(parser.unexpected("a word or an operator")) }
+    if parser.is_at_nearest() && options.dialect == Dialect::First {
+        return Err(parser.unexpected("DIALECT 2 for KNN"));
+    } else if parser.is_at_nearest() {
+        parser.nearest()?;
+    }
+    if parser.lexer.token == Token::End {
+        Ok((root, parser.clauses))
+    } else {
+        Err(parser.unexpected("a word or an operator"))
+    }
 }
 
 impl Parser<'_> {
@@ -108,6 +123,7 @@ impl Parser<'_> {
     /// Returns how tightly the next token binds to the expression before it.
     fn next_binding(&self) -> Binding {
         match self.lexer.token {
+            Token::Arrow if self.is_at_nearest() => Binding::Lowest,
             Token::Arrow => Binding::Arrow,
             Token::Sign(b'|') => self.by_dialect(Binding::TightOr, Binding::Or),
             Token::Sign(b'~') => self.by_dialect(Binding::Tilde, Binding::And),
@@ -211,6 +227,7 @@ impl Parser<'_> {
                 Token::Term(Term::Word(word)) if let Some(relation) = Relation::parse(word) => {
                     self.shape(offset, name, relation)
                 }
+                _ if self.is_at_word("VECTOR_RANGE") => self.vector_range(offset, name),
                 _ => self.range_or_circle(offset, name),
             }
             .map(Some);
@@ -248,7 +265,7 @@ impl Parser<'_> {
     }
 
     /// Parses `=>{$name:value; ...}`, and applies it to `node`.
-    fn attributes(&mut self, node: Option<Node>) -> Parsed {
+    pub fn attributes(&mut self, node: Option<Node>) -> Parsed {
         let (has_node, mut node) = (node.is_some(), node.unwrap_or(Kind::Nothing.into()));
         self.lexer.advance();
         self.expect(b'{', "{ and attributes")?;
@@ -265,7 +282,8 @@ impl Parser<'_> {
                 b"false" | b"0" => Ok(false),
                 _ => Err(invalid(&value, "true or false")),
             };
-            let mut ignored = Closeness::default();
+            let (mut ignored, clause) =
+                (Closeness::default(), if let Kind::Vector(clause) = node.kind { Some(clause) } else { None });
             let closeness = match &mut node.kind {
                 Kind::And { closeness, form: AndForm::Open | AndForm::Sealed, .. } => closeness,
                 _ => &mut ignored,
@@ -286,6 +304,7 @@ impl Parser<'_> {
                     return Err(QueryError::MissingOption { offset, option: "PHONETIC" });
                 }
                 b"phonetic" => {}
+                _ if let Some(clause) = clause => self.set_vector_option(clause, name, (offset, &value))?,
                 _ => return Err(invalid(name, "the attribute $weight, $slop, $inorder or $phonetic")),
             }
             if self.lexer.token != Token::Sign(b'}') {

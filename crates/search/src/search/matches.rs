@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use super::{Hit, SortValue};
 use crate::error::QueryError;
 use crate::meter::Meter;
-use crate::query::{PATTERN_BYTES_MAX, Word};
+use crate::query::{DocumentList, PATTERN_BYTES_MAX, Word};
 use crate::segment::{Inverted, Segment};
 use crate::text::Pattern;
 
@@ -21,7 +21,8 @@ pub(crate) struct SegmentMatches<'s> {
     pub terms: Vec<(u32, &'s [u8])>,
 }
 
-pub struct Matches<'s>(pub(super) Vec<SegmentMatches<'s>>);
+/// The matches of each segment, and the lists of the query.
+pub struct Matches<'s>(pub(super) Vec<SegmentMatches<'s>>, pub(super) &'s [DocumentList]);
 
 #[derive(Clone, Copy)]
 pub struct Match<'s> {
@@ -57,6 +58,11 @@ impl<'s> Matches<'s> {
 
     pub(crate) fn parts(&self) -> &[SegmentMatches<'s>] {
         &self.0
+    }
+
+    /// Returns the number of a match in one of the lists of the query.
+    pub(crate) fn listed(&self, list: usize, found: Match<'s>) -> Option<f64> {
+        self.1.get(list)?.value(found.age().0)
     }
 
     /// Iterates with the oldest first.

@@ -10,6 +10,7 @@ mod score;
 mod select;
 mod set;
 mod terms;
+mod vectors;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,11 +25,12 @@ use self::plan::{Planner, Step};
 use self::score::Formula;
 use self::select::Selector;
 use self::set::Set;
+pub use self::vectors::{Original, VectorReader};
 use crate::definition::Definition;
 use crate::error::QueryError;
 use crate::index::{Index, SegmentVersion, Snapshot};
 use crate::meter::Meter;
-use crate::query::Query;
+use crate::query::{DocumentList, Query, Wanted};
 use crate::row::Row;
 use crate::segment::Inverted;
 
@@ -121,13 +123,15 @@ struct SegmentView<'s> {
 }
 
 struct Context<'c, 's> {
+    snapshot: &'s Snapshot,
     segments: Vec<SegmentView<'s>>,
     meter: Meter<'c>,
 }
 
 impl<'s> Context<'_, 's> {
     fn plan(&self, query: &Query, scorer: Option<Scorer>) -> Result<Step<'s>, QueryError> {
-        Planner::new(self, scorer.is_some_and(Scorer::uses_query)).plan_root(&query.root)
+        let nearest = query.nearest().map(|(list, _)| list);
+        Planner::new(self, scorer.is_some_and(Scorer::uses_query), &query.lists).plan_root(&query.root, nearest)
     }
 
     /// Returns `None` if each score is 0.
@@ -213,7 +217,7 @@ impl Scoring<'_, '_> {
 }
 
 impl Query {
-    /// Returns true if the query matches a document with this row.
+    /// Returns true if the query matches a document with this row. For KNN, any vector is near enough.
     pub fn matches(
         &self,
         definition: &Arc<Definition>,
@@ -224,13 +228,22 @@ impl Query {
         let index = Index::new(definition.clone(), 1, seed);
         let _ = index.put(0, b"", row);
         let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop };
-        Ok(index.snapshot().0.search(self, &options)?.total > 0)
+        let (mut query, id) = (self.bare(), index.id_of(0, b"").expect("the document was added"));
+        // The lists of FT.HYBRID have no clauses.
+        query.lists = vec![DocumentList { values: vec![(id, 0, 0.0)] }; self.lists.len()];
+        for (list, clause) in query.lists.iter_mut().zip(&self.clauses) {
+            let is_near = |distance| !matches!(clause.wanted, Wanted::Within(radius) if distance > radius || f64::is_nan(distance));
+            list.values.retain(|_| clause.probe.distance(row.vectors_of(clause.field)).is_some_and(is_near));
+        }
+        let has_vector = self.nearest().is_none_or(|(list, _)| query.distance(list, id).is_some());
+        Ok(has_vector && index.snapshot().0.search(&query, &options)?.total > 0)
     }
 }
 
 impl Snapshot {
     fn context<'c>(&self, must_stop: &'c dyn Fn() -> bool) -> Result<Context<'c, '_>, QueryError> {
-        let mut context = Context { segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(must_stop) };
+        let mut context =
+            Context { snapshot: self, segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(must_stop) };
         for part in &self.parts {
             context.meter.spend(part.segment.raw_bytes())?;
             context.segments.push(SegmentView { part, inverted: part.segment.invert(&self.definition, self.seed) });
@@ -239,17 +252,17 @@ impl Snapshot {
     }
 
     /// Returns all matches. Ignores the order and the count of the options.
-    pub fn matches(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Matches<'_>, QueryError> {
+    pub fn matches<'s>(&'s self, query: &'s Query, options: &SearchOptions<'_>) -> Result<Matches<'s>, QueryError> {
         self.matches_up_to(query, options, usize::MAX)
     }
 
     /// Like [`Snapshot::matches`]. Fails with [`QueryError::Stopped`] as soon as there are more than `room` matches.
-    pub fn matches_up_to(
-        &self,
-        query: &Query,
+    pub fn matches_up_to<'s>(
+        &'s self,
+        query: &'s Query,
         options: &SearchOptions<'_>,
         mut room: usize,
-    ) -> Result<Matches<'_>, QueryError> {
+    ) -> Result<Matches<'s>, QueryError> {
         let context = self.context(options.must_stop)?;
         let root = context.plan(query, options.scorer)?;
         let (scoring, mut all) = (context.scoring(query, &root, options.scorer), Vec::new());
@@ -279,7 +292,7 @@ impl Snapshot {
             let highest = all.iter().flat_map(|part| &part.scores).fold(0.0, |highest, score| score.max(highest));
             all.iter_mut().flat_map(|part| &mut part.scores).for_each(|score| *score = scorer.scale(*score, highest));
         }
-        Ok(Matches(all))
+        Ok(Matches(all, &query.lists))
     }
 
     /// The query must have been parsed with the definition of the index.
@@ -320,6 +333,10 @@ impl Snapshot {
                     let first = first_by_field(kind, data, &matches, is_descending, options.count);
                     first.into_iter().for_each(|(document, value)| best.offer(candidate(document, 0.0, value)));
                 }
+                Order::Distance { list, .. } => matches.for_each(|document| {
+                    let distance = query.distance(list, segment.id(document)).filter(|distance| !distance.is_nan());
+                    best.offer(candidate(document, 0.0, distance.map_or(SortValue::Missing, SortValue::Number)));
+                }),
                 Order::Score if scoring.is_some() => {}
                 Order::Score | Order::Age => {
                     let first = matches.first(options.count);

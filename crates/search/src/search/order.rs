@@ -15,6 +15,8 @@ pub enum Order {
     Score,
     /// By the first value of a numeric or sortable field. Documents without a value come last in both directions.
     Field { field: usize, is_descending: bool },
+    /// By the numbers in one of [`Query::lists`](crate::Query::lists). Other documents and NaN come last.
+    Distance { list: usize, is_descending: bool },
     /// The oldest first. This is the cheapest order.
     Age,
 }
@@ -42,7 +44,7 @@ pub fn compare(order: Order, one: &Candidate<'_>, other: &Candidate<'_>) -> Orde
     match order {
         Order::Score => other.score.total_cmp(&one.score).then(by_age),
         Order::Age => by_age,
-        Order::Field { is_descending, .. } => {
+        Order::Field { is_descending, .. } | Order::Distance { is_descending, .. } => {
             let ascending = one.value.partial_cmp(&other.value).expect("no value is NaN").then(by_age);
             let missing_last = (one.value == SortValue::Missing).cmp(&(other.value == SortValue::Missing));
             missing_last.then(if is_descending { ascending.reverse() } else { ascending })

@@ -8,7 +8,7 @@ use super::Context;
 use crate::definition::FieldSet;
 use crate::error::QueryError;
 use crate::place::Circle;
-use crate::query::{Closeness, Kind, Node};
+use crate::query::{Closeness, DocumentList, Kind, Node};
 use crate::segment::{Postings, Terms};
 use crate::shape::{Relation, Shape};
 use crate::text::Pattern;
@@ -28,10 +28,25 @@ pub struct Step<'s> {
 pub enum StepKind<'s> {
     All,
     Terms(TermsStep<'s>),
-    Range { field: usize, low: Bound<f64>, high: Bound<f64> },
-    Circle { field: usize, circle: Circle },
-    Shape { field: usize, relation: Relation, shape: Arc<Shape> },
-    Missing { field: usize },
+    Range {
+        field: usize,
+        low: Bound<f64>,
+        high: Bound<f64>,
+    },
+    Circle {
+        field: usize,
+        circle: Circle,
+    },
+    Shape {
+        field: usize,
+        relation: Relation,
+        shape: Arc<Shape>,
+    },
+    Missing {
+        field: usize,
+    },
+    /// For each segment, its documents in ascending order.
+    Listed(Vec<Vec<u32>>),
     And(Vec<Step<'s>>, Closeness),
     Or(Vec<Step<'s>>),
     Not(Box<Step<'s>>),
@@ -113,6 +128,7 @@ impl Step<'_> {
             | StepKind::Circle { .. }
             | StepKind::Shape { .. }
             | StepKind::Missing { .. }
+            | StepKind::Listed(_)
             | StepKind::Not(_) => false,
         }
     }
@@ -121,18 +137,39 @@ impl Step<'_> {
 pub struct Planner<'c, 's> {
     context: &'c Context<'c, 's>,
     needs_scores: bool,
+    lists: &'c [DocumentList],
     term_count: usize,
     list_count: usize,
 }
 
 impl<'c, 's> Planner<'c, 's> {
-    pub fn new(context: &'c Context<'c, 's>, needs_scores: bool) -> Planner<'c, 's> {
-        Planner { context, needs_scores, term_count: 0, list_count: 0 }
+    pub fn new(context: &'c Context<'c, 's>, needs_scores: bool, lists: &'c [DocumentList]) -> Planner<'c, 's> {
+        Planner { context, needs_scores, lists, term_count: 0, list_count: 0 }
     }
 
-    pub fn plan_root(&mut self, root: &Node) -> Result<Step<'s>, QueryError> {
+    /// With `nearest`, only the documents of this list match.
+    pub fn plan_root(&mut self, root: &Node, nearest: Option<usize>) -> Result<Step<'s>, QueryError> {
+        let step = match (nearest.map(|list| self.plan(&Kind::Vector(list).into())).transpose()?, &root.kind) {
+            (None, _) => self.plan(root)?,
+            (Some(listed), Kind::All) => listed,
+            // The documents are known to match the root. It only gives them their scores.
+            (Some(listed), _) if !self.needs_scores => listed,
+            (Some(listed), _) => {
+                Step { kind: StepKind::And(vec![listed, self.plan(root)?], Closeness::default()), weight: 1.0 }
+            }
+        };
         let too_deep = QueryError::TooMany(CLOSE_LEVELS_MAX, "levels of unions under SLOP or INORDER");
-        Some(self.plan(root)?).filter(|step| step.close_levels(true) <= CLOSE_LEVELS_MAX).ok_or(too_deep)
+        Some(step).filter(|step| step.close_levels(true) <= CLOSE_LEVELS_MAX).ok_or(too_deep)
+    }
+
+    fn listed(&self, list: usize) -> Result<StepKind<'s>, QueryError> {
+        let mut segments = vec![Vec::new(); self.context.segments.len()];
+        for &(id, slot, _) in self.lists.get(list).into_iter().flat_map(|list| &list.values) {
+            self.context.meter.spend(64)?;
+            let (index, document) = self.context.snapshot.locate(id, slot).expect("the list is from this snapshot");
+            segments[index].push(document);
+        }
+        Ok(StepKind::Listed(segments))
     }
 
     fn plan(&mut self, node: &Node) -> Result<Step<'s>, QueryError> {
@@ -167,6 +204,7 @@ impl<'c, 's> Planner<'c, 's> {
             &Kind::Circle { field, circle } => StepKind::Circle { field, circle },
             &Kind::Shape { field, relation, ref shape } => StepKind::Shape { field, relation, shape: shape.clone() },
             &Kind::Missing { field } => StepKind::Missing { field },
+            Kind::Vector(list) => self.listed(*list)?,
             Kind::And { children, closeness, .. } => StepKind::And(self.plan_all(children)?, *closeness),
             Kind::Or(children) => StepKind::Or(self.plan_all(children)?),
             Kind::Not(child) => StepKind::Not(Box::new(self.plan(child)?)),

@@ -93,6 +93,7 @@ impl Formula {
             | StepKind::Circle { .. }
             | StepKind::Shape { .. }
             | StepKind::Missing { .. }
+            | StepKind::Listed(_)
             | StepKind::Not(_) => {
                 return Ok(());
             }

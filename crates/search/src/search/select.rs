@@ -62,6 +62,7 @@ impl<'c, 's> Selector<'c, 's> {
                 self.ranks(&step.kind).map_or(0, |(numbers, ranks)| numbers.documents(ranks).len())
             }
             StepKind::Missing { field } => self.segment().inverted.fields[*field].missing().len(),
+            StepKind::Listed(segments) => segments[self.index].len(),
             StepKind::And(children, _) => children.iter().map(|child| self.estimate(child)).min().unwrap_or(0),
             StepKind::Or(children) => children.iter().map(|child| self.estimate(child)).sum(),
             StepKind::All | StepKind::Shape { .. } | StepKind::Not(_) | StepKind::Optional(_) => usize::MAX,
@@ -71,7 +72,12 @@ impl<'c, 's> Selector<'c, 's> {
 
     /// Returns the matches among `within`. `None` stands for all documents, including removed ones.
     pub fn select(self, step: &Step<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
-        self.context.meter.spend(within.map_or(self.size(), Set::work))?;
+        let is_listed = matches!(step.kind, StepKind::Listed(_));
+        self.context.meter.spend(if is_listed {
+            self.estimate(step)
+        } else {
+            within.map_or(self.size(), Set::work)
+        })?;
         let all = || within.cloned().unwrap_or_else(|| Set::Dense(Bitmap::full(self.size())));
         Ok(match &step.kind {
             StepKind::All | StepKind::Optional(_) => all(),
@@ -93,6 +99,7 @@ impl<'c, 's> Selector<'c, 's> {
             StepKind::Missing { field } => {
                 Set::Sparse(self.segment().inverted.fields[*field].missing().collect()).intersect(within)
             }
+            StepKind::Listed(segments) => Set::Sparse(segments[self.index].clone()).intersect(within),
             StepKind::And(children, closeness) => self.select_all_of(children, *closeness, within)?,
             StepKind::Or(children) => {
                 let count_max = children.iter().map(|child| self.estimate(child)).sum();

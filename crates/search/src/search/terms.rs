@@ -45,6 +45,7 @@ pub fn for_each_posting<'s>(
         | StepKind::Circle { .. }
         | StepKind::Shape { .. }
         | StepKind::Missing { .. }
+        | StepKind::Listed(_)
         | StepKind::Not(_) => return Ok(()),
     };
     children

@@ -89,6 +89,7 @@ impl<'a> FieldBuilder<'a> {
                 return self.numbers.extend(values.enumerate().map(entry));
             }
             FieldKind::Shape(_) => return self.texts.push(values.clone().next()),
+            FieldKind::Vector(_) => return self.texts.push(values.clone().next().map(|_| &b""[..])),
             FieldKind::Tag(options) if self.field.is_indexed => {
                 for tag in values.clone().flat_map(|value| text::split_tags(value, options.separator)) {
                     if !tag.is_empty() || self.field.indexes_empty {

@@ -142,7 +142,7 @@ pub struct FieldData {
     pub tags: Terms,
     /// Numbers, or places as in `place.rs`.
     pub numbers: Numbers,
-    /// The values to sort by, or shapes as in `shape.rs`.
+    /// The values to sort by, or shapes as in `shape.rs`. For a VECTOR field, an empty text if it has a vector.
     pub texts: Texts,
     /// With INDEXMISSING, the documents that lack the field.
     missing: Integers,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use smallvec::{SmallVec, smallvec};
 
 use self::json::Scanner;
+use crate::Stopped;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterError {
@@ -75,16 +76,22 @@ enum Value<'v> {
 }
 
 impl Filter {
-    /// Returns a measure for the time of [`Filter::accepts`].
-    pub(crate) fn work(&self, attributes: &[u8]) -> usize {
-        self.text_bytes + attributes.len() * self.steps.len()
-    }
-
     /// Returns true if the expression is true. It is false if any of its members is missing, or is an object.
     pub fn accepts(&self, attributes: &[u8]) -> bool {
+        self.evaluate(attributes, |_| Ok(())) == Ok(true)
+    }
+
+    /// Like [`Filter::accepts`]. Calls `spend` with the bytes that it may read next.
+    #[inline]
+    pub(crate) fn evaluate(
+        &self,
+        attributes: &[u8],
+        mut spend: impl FnMut(usize) -> Result<(), Stopped>,
+    ) -> Result<bool, Stopped> {
+        spend(self.text_bytes + attributes.len())?;
         let mut members: SmallVec<[Option<Value<'_>>; 4]> = smallvec![None; self.names.len()];
         if !self.names.is_empty() && self.read_members(attributes, &mut members).is_none() {
-            return false;
+            return Ok(false);
         }
         let (mut stack, mut top) = (SmallVec::<[Value<'_>; 8]>::new(), Value::Null);
         for step in &self.steps {
@@ -97,10 +104,13 @@ impl Filter {
                 Step::List(items) => push(Value::List(items)),
                 Step::Member(at) => push(members[*at].expect("all members were found")),
                 Step::Not => Value::Number((!top.is_true()).into()),
-                Step::Apply(operator) => Value::Number(operator.apply(stack.pop().expect("the parser counts"), top)),
+                Step::Apply(operator) => {
+                    spend(attributes.len())?;
+                    Value::Number(operator.apply(stack.pop().expect("the parser counts"), top))
+                }
             };
         }
-        top.is_true()
+        Ok(top.is_true())
     }
 
     /// Reads the first value for each name. Returns `None` if one is missing.

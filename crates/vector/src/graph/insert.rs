@@ -9,7 +9,7 @@ use crate::rank::Ranked;
 
 type Neighbors = SmallVec<[Ranked; 32]>;
 
-/// The place of a new node in the graph.
+/// The level and the neighbors that were chosen for a new node.
 pub(crate) struct Plan {
     pub level: u8,
     ef: usize,
@@ -18,7 +18,7 @@ pub(crate) struct Plan {
 }
 
 impl<T: Clone + Default> GraphView<T> {
-    /// Turns random bits into a level. Each layer has one of M nodes of the layer below it.
+    /// Turns random bits into a level. Each layer has about 1/M of the nodes of the layer below it.
     pub fn level_for(&self, mut random: u64) -> u8 {
         let (m, mut level) = (self.m as u64, 0);
         while random.is_multiple_of(m) && level < LEVEL_MAX {
@@ -104,13 +104,13 @@ impl<T: Clone + Default> Graph<T> {
 
     /// Links a new node to a neighbor, which may have to give up another link. All connected nodes stay connected.
     fn connect(&mut self, new: u32, neighbor: Ranked, layer: u8, edits: &mut Vec<Edit>) {
-        let (room, other) = (self.places(new, layer).len() - self.links(new, layer).count(), neighbor.node());
+        let (room, other) = (self.cells(new, layer).len() - self.links(new, layer).count(), neighbor.node());
         if room == 0 || self.links(new, layer).any(|linked| linked == other) {
             return;
         }
         if !self.has_room(other, layer) {
             let (dropped, has_detour) = self.least_needed_neighbor(other, layer);
-            // Without a detour, the new node takes the place of the link. That must not make the link longer.
+            // Without another path, the new node links to both ends of the removed link. No link may get longer.
             let is_first = self.links(new, layer).next().is_none();
             if !has_detour && !is_first && (room < 2 || dropped.distance() < neighbor.distance()) {
                 return;

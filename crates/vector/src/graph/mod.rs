@@ -46,7 +46,7 @@ pub(crate) struct Edit {
     pub ends: [u32; 2],
 }
 
-/// A place in a list of links.
+/// A cell in a list of links.
 struct Link(AtomicU32);
 
 impl Link {
@@ -80,7 +80,7 @@ struct Nodes<T> {
     /// The sum of the levels of all nodes.
     level_sum: usize,
     /// The node at which each search begins.
-    entry: u32,
+    start: u32,
 }
 
 #[derive(Clone)]
@@ -125,7 +125,7 @@ impl<T: Clone + Default> GraphView<T> {
 
     /// Returns the level at which each search begins.
     pub fn top_level(&self) -> u8 {
-        if self.len() == 0 { 0 } else { self.level(self.nodes.entry) }
+        if self.len() == 0 { 0 } else { self.level(self.nodes.start) }
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -134,9 +134,9 @@ impl<T: Clone + Default> GraphView<T> {
         size_of::<Nodes<T>>() + pages + level_sum * self.m * size_of::<Link>()
     }
 
-    /// Returns the places for the links of a node, also the unused ones.
+    /// Returns the cells for the links of a node, also the unused ones.
     #[inline(always)]
-    fn places(&self, node: u32, layer: u8) -> &[Link] {
+    fn cells(&self, node: u32, layer: u8) -> &[Link] {
         match usize::from(layer).checked_sub(1) {
             None => self.bottom_links.get(node),
             Some(upper) => &self.nodes.upper_links.get(node)[0][upper * self.m..][..self.m],
@@ -146,11 +146,11 @@ impl<T: Clone + Default> GraphView<T> {
     /// The node must be in this layer.
     #[inline(always)]
     pub fn links(&self, node: u32, layer: u8) -> impl Iterator<Item = u32> + Clone {
-        self.places(node, layer).iter().map(Link::get).take_while(|other| *other != NO_NODE)
+        self.cells(node, layer).iter().map(Link::get).take_while(|other| *other != NO_NODE)
     }
 
     fn has_room(&self, node: u32, layer: u8) -> bool {
-        self.places(node, layer).last().is_some_and(|last| last.get() == NO_NODE)
+        self.cells(node, layer).last().is_some_and(|last| last.get() == NO_NODE)
     }
 
     fn has_node(&self, node: u32, layer: u8) -> bool {
@@ -165,10 +165,10 @@ impl<T: Clone + Default> GraphView<T> {
     /// Panics unless each link is mutual, exists once, and connects two different nodes of its layer.
     pub fn assert_valid(&self) {
         let nodes = 0..self.len() as u32;
-        assert!(nodes.is_empty() || nodes.contains(&self.nodes.entry));
+        assert!(nodes.is_empty() || nodes.contains(&self.nodes.start));
         assert_eq!(self.nodes.level_sum, nodes.clone().map(|node| usize::from(self.level(node))).sum());
         for (node, layer) in nodes.flat_map(|node| (0..=self.level(node)).map(move |layer| (node, layer))) {
-            assert!(self.places(node, layer)[self.links(node, layer).count()..].iter().all(|it| it.get() == NO_NODE));
+            assert!(self.cells(node, layer)[self.links(node, layer).count()..].iter().all(|it| it.get() == NO_NODE));
             for other in self.links(node, layer) {
                 assert!(other != node && self.has_node(other, layer), "{node} links to {other} in layer {layer}");
                 assert_eq!(self.links(other, layer).filter(|back| *back == node).count(), 1, "{node} and {other}");
@@ -181,7 +181,7 @@ impl<T: Clone + Default> Graph<T> {
     pub fn new(codec: Codec, m: usize) -> Graph<T> {
         assert!(m >= 2, "the layers must get smaller");
         let upper_links = Pages::new(1, PAYLOAD_PAGE_BYTES);
-        let nodes = Arc::new(Nodes { table: Table::new(codec), upper_links, level_sum: 0, entry: 0 });
+        let nodes = Arc::new(Nodes { table: Table::new(codec), upper_links, level_sum: 0, start: 0 });
         Graph(GraphView { nodes, bottom_links: Arc::new(Pages::new(2 * m, LINK_PAGE_BYTES)), m })
     }
 
@@ -197,26 +197,35 @@ impl<T: Clone + Default> Graph<T> {
         self.nodes_mut().table.payload_mut(node)
     }
 
-    /// Returns places that no clone of the graph shares.
-    fn own_places(&mut self, node: u32, layer: u8) -> &[Link] {
+    /// Gives a node another code and payload. It keeps its links.
+    pub fn replace(&mut self, node: u32, code: &[u8], payload: T) {
+        if self.table().code(node) != code {
+            self.nodes_mut().table.set_code(node, code);
+        }
+        *self.payload_mut(node) = payload;
+    }
+
+    /// Returns cells that no clone of the graph shares.
+    fn unshared_cells(&mut self, node: u32, layer: u8) -> &[Link] {
+        // `get_mut` copies the page if it is shared.
         if layer > 0 {
             self.nodes_mut().upper_links.get_mut(node);
         } else if !self.bottom_links.is_exclusive(node) {
             Arc::make_mut(&mut self.0.bottom_links).get_mut(node);
         }
-        self.places(node, layer)
+        self.cells(node, layer)
     }
 
     /// Replaces one end of a link. [`NO_NODE`] as `old` adds a link, and as `new` removes one.
     fn replace_link(&mut self, node: u32, layer: u8, old: u32, new: u32) {
-        let places = self.own_places(node, layer);
-        let mut at = places.iter().position(|place| place.get() == old).expect("the link, or room for it, exists");
+        let cells = self.unshared_cells(node, layer);
+        let mut at = cells.iter().position(|cell| cell.get() == old).expect("the link, or room for it, exists");
         if new == NO_NODE {
-            let last = places.iter().rposition(|place| place.get() != NO_NODE).expect("the link exists");
-            places[at].set(places[last].get());
+            let last = cells.iter().rposition(|cell| cell.get() != NO_NODE).expect("the link exists");
+            cells[at].set(cells[last].get());
             at = last;
         }
-        places[at].set(new);
+        cells[at].set(new);
     }
 
     /// Returns false and changes nothing if the edit is impossible.
@@ -250,11 +259,11 @@ impl<T: Clone + Default> Graph<T> {
     /// Adds a node without links.
     pub fn push(&mut self, code: &[u8], payload: T, level: u8) -> u32 {
         assert!(level <= LEVEL_MAX);
-        let (is_entry, link_count) = (self.len() == 0 || level > self.top_level(), usize::from(level) * self.m);
+        let (is_start, link_count) = (self.len() == 0 || level > self.top_level(), usize::from(level) * self.m);
         let nodes = self.nodes_mut();
         let node = nodes.table.push(code, payload);
         nodes.level_sum += usize::from(level);
-        nodes.entry = if is_entry { node } else { nodes.entry };
+        nodes.start = if is_start { node } else { nodes.start };
         self.fit_links();
         if level > 0 {
             self.nodes_mut().upper_links.get_mut(node)[0] = vec![Link::default(); link_count].into();
@@ -265,10 +274,10 @@ impl<T: Clone + Default> Graph<T> {
     /// Removes a node with its links, and returns its payload. The last node takes its number.
     pub fn swap_remove(&mut self, node: u32) -> T {
         let (level, last) = (self.level(node), self.len() as u32 - 1);
-        let mut entry = self.nodes.entry;
-        if entry == node {
+        let mut start = self.nodes.start;
+        if start == node {
             let neighbors = (0..=level).flat_map(|layer| self.links(node, layer));
-            entry = neighbors.max_by_key(|other| self.level(*other)).unwrap_or(if node == 0 { last } else { 0 });
+            start = neighbors.max_by_key(|other| self.level(*other)).unwrap_or(if node == 0 { last } else { 0 });
         }
         for layer in 0..=level {
             for other in self.links(node, layer).collect::<NodeList>() {
@@ -280,9 +289,9 @@ impl<T: Clone + Default> Graph<T> {
         } else if level > 0 {
             self.nodes_mut().upper_links.get_mut(last)[0] = Box::default();
         }
-        self.own_places(last, 0).iter().for_each(|place| place.set(NO_NODE));
+        self.unshared_cells(last, 0).iter().for_each(|cell| cell.set(NO_NODE));
         let nodes = self.nodes_mut();
-        nodes.entry = if entry == last { node } else { entry };
+        nodes.start = if start == last { node } else { start };
         nodes.level_sum -= usize::from(level);
         let payload = nodes.table.swap_remove(node);
         self.fit_links();
@@ -296,8 +305,8 @@ impl<T: Clone + Default> Graph<T> {
                 self.replace_link(other, layer, old, new);
             }
         }
-        let bottom: NodeList = self.places(old, 0).iter().map(Link::get).collect();
-        self.own_places(new, 0).iter().zip(bottom).for_each(|(place, other)| place.set(other));
+        let bottom: NodeList = self.cells(old, 0).iter().map(Link::get).collect();
+        self.unshared_cells(new, 0).iter().zip(bottom).for_each(|(cell, other)| cell.set(other));
         if self.level(old) > 0 || self.level(new) > 0 {
             let upper_links = &mut self.nodes_mut().upper_links;
             upper_links.get_mut(new)[0] = std::mem::take(&mut upper_links.get_mut(old)[0]);

@@ -4,7 +4,7 @@ use super::{Action, Edit, Graph, NodeList};
 use crate::kernels::prefetch;
 use crate::rank::Ranked;
 
-/// A repair compares all pairs in a group of this many neighbors. Sets of them are the bits of one word.
+/// Number of neighbors that one repair compares. A `u64` has one bit for each neighbor.
 const GROUP_NODES: usize = u64::BITS as usize;
 
 impl<T: Clone + Default> Graph<T> {

@@ -22,7 +22,7 @@ pub(crate) struct Breadth {
     pub count: usize,
     /// The number of nearest nodes whose links are followed, also if they fail the filter. At least `count`.
     pub ef: usize,
-    /// The cost of a scan that gives the exact result, as a number of codes.
+    /// An exact search costs as much as a walk that reaches this many nodes.
     pub scan_cost: usize,
 }
 
@@ -117,7 +117,7 @@ impl<T: Clone + Default> Results for Filtered<'_, '_, T> {
         if node < self.passed.bound && (self.filter)(self.graph.table().payload(node.node()))? {
             self.passed.offer(node);
         }
-        // At the rate so far, the walk would cost more than a scan. A few results can be missing by chance.
+        // Estimates the cost of the whole walk from the results so far. The 2 prevents an early end by chance.
         let is_too_long = reached_count * self.wanted > self.scan_cost * (self.passed.len() + 2);
         if is_too_long && self.passed.len() < self.wanted { Err(Abort::TooLong) } else { Ok(()) }
     }
@@ -146,7 +146,7 @@ impl<T: Clone + Default> GraphView<T> {
         let found = match filter {
             None => self.walk(query, &start, 0, ef, &mut Unfiltered, must_stop),
             Some(filter) => {
-                // For each result, the walk also visits the nodes that fail. So it needs fewer results than EF.
+                // A filtered walk also visits rejected nodes. So it can stop with fewer than EF results.
                 let wanted = ef.min(2 * count).max(ef / 4);
                 let mut results = Filtered { graph: self, filter, passed: Nearest::new(wanted), wanted, scan_cost };
                 self.walk(query, &start, 0, ef, &mut results, must_stop).map(|_| results.passed.finish())
@@ -163,7 +163,7 @@ impl<T: Clone + Default> GraphView<T> {
     pub(super) fn descend(&self, query: &[u8], layer: u8) -> Ranked {
         let table = self.table();
         let rank = |node| Ranked::new(table.codec.distance(query, table.code(node)), node);
-        let mut nearest = rank(self.nodes.entry);
+        let mut nearest = rank(self.nodes.start);
         for layer in (layer + 1..=self.top_level()).rev() {
             loop {
                 let links = self.links(nearest.node(), layer);

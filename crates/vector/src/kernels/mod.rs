@@ -15,6 +15,9 @@ use std::sync::LazyLock;
 use crate::number_type::NumberType;
 
 /// A function of two vectors of the same length.
+///
+/// # Safety
+/// The processor must have the features of its kernel.
 type Sum<R> = unsafe fn(&[u8], &[u8]) -> R;
 
 pub struct Kernel {
@@ -81,7 +84,7 @@ fn call<R>(sum: Sum<R>, one: &[u8], other: &[u8]) -> R {
 #[inline(always)]
 pub(crate) fn prefetch<E>(memory: &[E]) {
     const LINE_BYTES: usize = 64;
-    /// The processor finds the rest of a longer range by itself.
+    /// Limit for one prefetch. The processor loads the later bytes automatically.
     const BYTES_MAX: usize = 512;
     let (start, bytes) = (memory.as_ptr().cast::<i8>(), size_of_val(memory).min(BYTES_MAX));
     let (mut line, end) = (start.wrapping_sub(start.addr() % LINE_BYTES), start.wrapping_add(bytes));

@@ -56,7 +56,7 @@ impl Changes {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Must be the first change. It replaces the whole set.
+    /// Writes the creation of a set. It must be the first change. A replay replaces the old set.
     pub fn create(&mut self, Settings { dimension, coding, m, projection }: &Settings) {
         let Some(out) = &mut self.0 else { return };
         out.extend([tag::CREATE, *coding as u8]);
@@ -152,7 +152,7 @@ impl<'c> ParsedChanges<'c> {
     }
 
     /// Returns true if all codes fit a set with these settings.
-    pub fn fit(&self, settings: &Settings) -> bool {
+    pub fn are_valid_for(&self, settings: &Settings) -> bool {
         let codec = settings.codec();
         self.operations.iter().all(|it| !matches!(it, Operation::Add { code, .. } if !codec.is_valid(code)))
     }

@@ -30,8 +30,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub const DIMENSIONS: RangeInclusive<usize> = 1..=1 << 16;
-    pub const M: RangeInclusive<usize> = 4..=4096;
+    pub const DIMENSIONS: RangeInclusive<usize> = 1..=crate::DIMENSION_MAX;
+    pub const M: RangeInclusive<usize> = 4..=crate::M_MAX;
 
     pub fn is_valid(&self) -> bool {
         let fits = |it: &Arc<Projection>| it.outputs() == self.dimension && Settings::DIMENSIONS.contains(&it.inputs());

@@ -6,7 +6,7 @@ const NUMBERS_MAX: usize = 1 << 24;
 #[derive(Debug, PartialEq)]
 pub struct Projection {
     outputs: usize,
-    /// For each input, its weights in all outputs. So the processor can work on many outputs at once.
+    /// The matrix, with one row for each input. This order lets `apply` use SIMD.
     weights: Vec<f32>,
 }
 

@@ -103,12 +103,14 @@ impl SetView {
         let mut passes = filter.map(|filter| {
             move |texts: &Texts| {
                 let Some(attributes) = &texts.attributes else { return Ok(false) };
-                work += filter.work(attributes);
-                if work > FILTER_WORK_PER_CHECK {
-                    work = 0;
-                    Stopped::check(must_stop)?;
-                }
-                Ok(filter.accepts(attributes))
+                filter.evaluate(attributes, |bytes| {
+                    work += bytes;
+                    if work > FILTER_WORK_PER_CHECK {
+                        work = 0;
+                        Stopped::check(must_stop)?;
+                    }
+                    Ok(())
+                })
             }
         });
         let mut found = None;

@@ -8,7 +8,7 @@ use crate::commands::search::task::Kind;
 use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {

@@ -23,12 +23,19 @@ fn call() -> Call {
     }
 }
 
+const SCHEMA: &str = "SCHEMA g TAG v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2";
+
+fn words(line: &str) -> impl Iterator<Item = &[u8]> {
+    line.split(' ').map(str::as_bytes)
+}
+
 /// Returns the number of decoders that accept the bytes.
 pub fn read_as_each_message(bytes: &[u8]) -> usize {
-    let definition = Definition::parse(["SCHEMA", "g", "TAG"].map(Vec::from).into()).expect("the schema is valid");
+    let definition = Definition::parse(words(SCHEMA).map(Vec::from).collect()).expect("the schema is valid");
     let (index, mut call) = (NamedDefinition::new(Vec::new(), definition.into()), call());
     let is_part = |kind: Kind| {
-        let task = Task::parse(kind, &[b"", b"", b"g"], call.settings, &index).expect("the query is valid");
+        let args: Vec<_> = words(if let Kind::Hybrid = kind { "FT i SEARCH g VSIM @v $v" } else { "FT i g" }).collect();
+        let task = Task::parse(kind, &args, call.settings, &index).expect("the query is valid");
         task.join(&[bytes.to_vec(), bytes.to_vec()], &|| false).is_ok()
     };
     let parts = Kind::ALL.map(is_part);

@@ -1,0 +1,185 @@
+//! Saves the graphs of VECTOR fields for the next start. If an index is replaced, passes its graphs to the new index.
+//!
+//! A saved graph only saves time. The index takes the nodes whose vectors it finds in the keys, and repairs the rest. So
+//! a file may be old, damaged or missing, and needs no fsync.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
+use std::{fs, io};
+
+use cairn_search::{Index, VectorField};
+use cairn_vector::SavedGraph;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Indexes, LiveIndex};
+use crate::base::{clock, memory};
+use crate::engine::Engine;
+
+const DIRECTORY_NAME: &str = "cairn-graphs";
+/// A smaller graph is built in a moment.
+const NODES_MIN: usize = 1000;
+/// A running server saves its graphs at most this often.
+const PERIOD_MS: u64 = 30_000;
+/// A running server saves a graph after it has changed by one node in this many.
+const CHANGED_SHARE_DIVISOR: u64 = 16;
+
+/// The state of the VECTOR fields of one index, in their order.
+pub(super) struct Graphs {
+    fields: Vec<FieldState>,
+    loaded: Once,
+}
+
+struct FieldState {
+    field: Arc<VectorField>,
+    file_name: OsString,
+    /// The graph of the same field in the replaced index.
+    inherited: Mutex<Option<SavedGraph>>,
+    /// The count of changes at the last save.
+    saved_changes: AtomicU64,
+}
+
+impl Graphs {
+    pub fn new(name: &[u8], index: &Index, replaced: Option<&Graphs>) -> Graphs {
+        let state = |field: &Arc<VectorField>| {
+            let (settings, field_name) = (field.settings, &index.definition().fields[field.number].name);
+            let numbers = [settings.numbers as usize, settings.dimension, settings.metric as usize, settings.graph?.m];
+            let hash = xxh3_64(&[name, b"\0", field_name, format!("\0{numbers:?}").as_bytes()].concat());
+            let file_name = OsString::from(format!("{hash:016x}"));
+            let same = replaced.and_then(|old| old.fields.iter().find(|it| it.file_name == file_name));
+            let inherited = same.filter(|it| it.field.node_count() > 0).map(|it| it.field.save_graph());
+            let saved_changes = AtomicU64::new(if inherited.is_some() { NEVER_SAVED } else { 0 });
+            Some(FieldState { field: field.clone(), file_name, inherited: Mutex::new(inherited), saved_changes })
+        };
+        Graphs { fields: index.vector_fields().iter().filter_map(state).collect(), loaded: Once::new() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.fields.is_empty()
+    }
+
+    /// Must be called before the index reads the keys. Only the first call loads, and the others wait for it.
+    pub fn load_once(&self, engine: &Engine) {
+        self.loaded.call_once_force(|_| {
+            for state in &self.fields {
+                let path = directory(engine).join(&state.file_name);
+                let bytes = state.inherited.lock().take().map(|graph| graph.encode()).or_else(|| fs::read(&path).ok());
+                if bytes.is_some_and(|bytes| !state.field.load_graph(&bytes)) {
+                    tracing::warn!("The file {} is damaged. Its graph is built again from the keys.", path.display());
+                }
+            }
+        });
+    }
+}
+
+/// Differs from each count of changes.
+const NEVER_SAVED: u64 = u64::MAX / 2;
+
+impl FieldState {
+    fn unsaved_changes(&self) -> u64 {
+        self.field.change_count().abs_diff(self.saved_changes.load(Ordering::Relaxed))
+    }
+
+    fn is_due(&self) -> bool {
+        self.unsaved_changes() > self.field.node_count().max(NODES_MIN) as u64 / CHANGED_SHARE_DIVISOR
+    }
+
+    fn save(&self, directory: &Path) -> io::Result<()> {
+        let (path, changes) = (directory.join(&self.file_name), self.field.change_count());
+        if self.field.node_count() >= NODES_MIN {
+            self.write(directory, &path)?;
+        } else if path.exists() {
+            fs::remove_file(path)?;
+        }
+        self.saved_changes.store(changes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn write(&self, directory: &Path, path: &Path) -> io::Result<()> {
+        let new_path = path.with_extension("new");
+        fs::create_dir_all(directory)?;
+        let written = fs::write(&new_path, self.field.save_graph().encode()).and_then(|()| fs::rename(&new_path, path));
+        written.inspect_err(|_| _ = fs::remove_file(&new_path))
+    }
+}
+
+/// The state of the directory.
+#[derive(Default)]
+pub(super) struct GraphFiles {
+    /// True if the directory can have files of removed fields.
+    may_have_unused: AtomicBool,
+    last_save_ms: AtomicU64,
+    saving: Mutex<()>,
+}
+
+impl GraphFiles {
+    pub fn on_removed_graphs(&self) {
+        self.may_have_unused.store(true, Ordering::Relaxed);
+    }
+}
+
+fn directory(engine: &Engine) -> PathBuf {
+    Path::new(&engine.config.load().dir).join(DIRECTORY_NAME)
+}
+
+impl Indexes {
+    /// Lets a background job save the graphs that have changed much.
+    pub(super) fn save_changed_graphs(&self) {
+        let (files, now_ms) = (&self.graph_files, clock::steady_ms());
+        let Some(host) = self.host.get().filter(|_| now_ms >= files.last_save_ms.load(Ordering::Relaxed) + PERIOD_MS)
+        else {
+            return;
+        };
+        let is_due = |live: &Arc<LiveIndex>| live.is_complete() && live.graphs.fields.iter().any(FieldState::is_due);
+        if files.may_have_unused.load(Ordering::Relaxed) || self.all().iter().any(is_due) {
+            files.last_save_ms.store(now_ms, Ordering::Relaxed);
+            let engine = host.engine.clone();
+            host.pool.run(move || {
+                engine.upgrade().into_iter().for_each(|it| memory::run_job(|| it.save_graphs_if(FieldState::is_due)))
+            });
+        }
+    }
+}
+
+impl Engine {
+    pub(super) fn look_for_graph_files(&self) {
+        if directory(self).is_dir() {
+            self.indexes.graph_files.on_removed_graphs();
+        }
+    }
+
+    /// Saves each graph that has changed.
+    pub fn save_graphs(&self) {
+        self.save_graphs_if(|state| state.unsaved_changes() > 0);
+    }
+
+    fn save_graphs_if(&self, is_wanted: fn(&FieldState) -> bool) {
+        let (files, directory) = (&self.indexes.graph_files, directory(self));
+        let (_saving, may_have_unused) = (files.saving.lock(), files.may_have_unused.swap(false, Ordering::Relaxed));
+        let (all, config) = (self.indexes.all(), self.config.load());
+        let keeps_keys = config.appendonly || !config.save.is_empty();
+        let complete = all.iter().filter(|live| keeps_keys && live.is_complete());
+        for state in complete.flat_map(|live| &live.graphs.fields).filter(|state| is_wanted(state)) {
+            if let Err(error) = state.save(&directory) {
+                tracing::warn!(
+                    "Cannot save a graph in {}: {error}. The next start builds it again.",
+                    directory.display()
+                );
+            }
+        }
+        if may_have_unused {
+            let used: BTreeSet<_> =
+                all.iter().flat_map(|live| &live.graphs.fields).map(|state| &state.file_name).collect();
+            let unused = fs::read_dir(&directory)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|file| !used.contains(&file.file_name()));
+            // A file that stays only takes space.
+            unused.for_each(|file| _ = fs::remove_file(file.path()));
+        }
+    }
+}
