@@ -133,7 +133,7 @@ json-clients: test-build ## Run the JSON functions of four client libraries, on 
 	$(STAGE) 'Real clients with JSON'
 	tests/clients/documents $(TEST_SERVER)
 
-search-clients: test-build ## Run applications on redis-om for Python and for Node, which use indexes
+search-clients: test-build ## Run applications on redis-om, RedisVL, langchain-redis and langgraph
 	$(STAGE) 'Real clients with indexes'
 	tests/clients/indexes $(TEST_SERVER)
 
@@ -217,6 +217,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),tests/setup.sh bench-indexes && benches/.work/venv/bin/python benches/indexes.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
+	$(if $(MODULES),benches/.work/venv/bin/python benches/vectors.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 
 bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes over an hour
 	@tests/setup.sh bench

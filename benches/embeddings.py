@@ -18,7 +18,7 @@ CACHE = Path.home() / ".cache" / "cairn"
 WORDNET = Path("/usr/share/wordnet")
 # The ONNX form of sentence-transformers/all-MiniLM-L6-v2.
 MODEL = "Xenova/all-MiniLM-L6-v2"
-TEXTS, QUERIES = 100_000, 1000
+TEXTS, GENERATED, QUERIES = 100_000, 1_000_000, 1000
 BATCH = 64
 
 
@@ -58,6 +58,25 @@ def embeddings_path() -> Path:
     if not path.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         embed(read_definitions()).tofile(path.with_suffix(".part"))
+        path.with_suffix(".part").rename(path)
+    return path
+
+
+def clusters_path() -> Path:
+    """Returns a file with GENERATED vectors and QUERIES more, around 1,000 centers. Each has 96 floats.
+
+    As in real embeddings, the vectors of a cluster differ mainly in a few directions.
+    """
+    path = CACHE / "clusters.f32"
+    if not path.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        generator, parts = numpy.random.default_rng(1), []
+        for _ in range(1000):
+            center, directions = generator.normal(size=96), generator.normal(size=(16, 96)) / 5
+            count = (GENERATED + QUERIES) // 1000
+            parts.append(center + generator.normal(size=(count, 16)) @ directions + generator.normal(size=(count, 96)) / 5)
+        vectors = generator.permutation(numpy.concatenate(parts).astype(numpy.float32))
+        (vectors / numpy.linalg.norm(vectors, axis=1, keepdims=True)).tofile(path.with_suffix(".part"))
         path.with_suffix(".part").rename(path)
     return path
 

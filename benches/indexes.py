@@ -14,7 +14,6 @@ import itertools
 import json
 import random
 import re
-import socket
 import statistics
 import subprocess
 import tempfile
@@ -25,70 +24,19 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import cpu
+from harness.pipelines import Command, ask, batches, connect, cpu_s, encode, exchange, report, used_bytes
 from harness.server import Program, Server, pin_self, stop_all_at_exit
 
 REDIS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
 WORDNET = Path("/usr/share/wordnet")
 SERVER_CPU, LOAD_CPU = "0", "1"
 FIRST_PORT = 21930
-PIPELINE = 32
 PRODUCTS, FEW_PRODUCTS = 1_000_000, 100_000
 FIELDS = ("name TEXT", "brand TAG", "color TAG SORTABLE", "price NUMERIC SORTABLE", "stock NUMERIC")
-END = b"+PONG\r\n"
-
-Command = Sequence[str]
-
-
-def encode(command: Command) -> bytes:
-    words = [word.encode() for word in command]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-
-
-def batches(commands: Sequence[Command]) -> list[bytes]:
-    """Each batch ends with a PING, which marks the end of its replies."""
-    starts = range(0, len(commands), PIPELINE)
-    return [b"".join(map(encode, [*commands[start : start + PIPELINE], ["PING"]])) for start in starts]
-
-
-def exchange(link: socket.socket, batch: bytes) -> bytes:
-    link.sendall(batch)
-    replies = bytearray()
-    while not replies.endswith(END):
-        part = link.recv(1 << 20)
-        assert part, "the server has closed the connection"
-        replies += part
-    assert not replies.startswith(b"-"), replies[:200]
-    return bytes(replies)
-
-
-def connect(server: Server) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", server.port), timeout=300)
-
-
-def ask(server: Server, *command: str) -> bytes:
-    with connect(server) as link:
-        return exchange(link, batches([command])[0])
 
 
 def total(server: Server, command: Command) -> int:
     return int(ask(server, *command).split(b"\r\n")[1][1:])
-
-
-def cpu_s(server: Server, load: Sequence[bytes], has_background_work: bool = False) -> float:
-    before = cpu.sample(server.pid)
-    with connect(server) as link:
-        for batch in load:
-            exchange(link, batch)
-    if has_background_work:
-        server.wait_until_quiet()
-    used = cpu.sample(server.pid) - before
-    return (used.total_ns + used.children_ns) / 1e9
-
-
-def used_bytes(server: Server) -> int:
-    server.wait_until_quiet()
-    return int(server.info("memory")["used_memory"])
 
 
 def read_texts() -> list[str]:
@@ -142,11 +90,6 @@ class Bench:
         load = batches(equal)
         figures = self.medians(servers, lambda server: cpu_s(server, load) / len(equal))
         report(name, [1e6 * figure for figure in figures], "µs")
-
-
-def report(name: str, figures: Sequence[float], unit: str) -> None:
-    cells = " | ".join(f"{figure:,.{0 if figure >= 100 else 2}f} {unit}" for figure in figures)
-    print(f"| {name} | {cells} | {figures[1] / figures[0]:.2f} x |", flush=True)
 
 
 def create_catalogue(server: Server, is_json: bool = False) -> None:
