@@ -74,7 +74,9 @@ def clusters_path() -> Path:
         for _ in range(1000):
             center, directions = generator.normal(size=96), generator.normal(size=(16, 96)) / 5
             count = (GENERATED + QUERIES) // 1000
-            parts.append(center + generator.normal(size=(count, 16)) @ directions + generator.normal(size=(count, 96)) / 5)
+            parts.append(
+                center + generator.normal(size=(count, 16)) @ directions + generator.normal(size=(count, 96)) / 5
+            )
         vectors = generator.permutation(numpy.concatenate(parts).astype(numpy.float32))
         (vectors / numpy.linalg.norm(vectors, axis=1, keepdims=True)).tofile(path.with_suffix(".part"))
         path.with_suffix(".part").rename(path)

@@ -58,7 +58,9 @@ class Bench:
 
     def start(self, number: int, is_fresh: bool = True, workers: int = 1) -> Server:
         cpus = SERVER_CPU if workers == 1 else f"{SERVER_CPU},{LOAD_CPU}"
-        return Server(self.programs[number], FIRST_PORT + number, cpus, self.folder / str(number), workers, fresh=is_fresh)
+        return Server(
+            self.programs[number], FIRST_PORT + number, cpus, self.folder / str(number), workers, fresh=is_fresh
+        )
 
     def queries_for(self, bound: int) -> Any:
         return self.queries if bound == CLASSES else self.queries[:FILTERED_QUERIES]
@@ -66,7 +68,9 @@ class Bench:
     def truth(self, bound: int = CLASSES) -> Results:
         passing = numpy.flatnonzero(numpy.arange(len(self.vectors)) % CLASSES < bound)
         vectors = self.vectors[passing]
-        return [passing[numpy.argpartition(vectors @ -query, COUNT)[:COUNT]].tolist() for query in self.queries_for(bound)]
+        return [
+            passing[numpy.argpartition(vectors @ -query, COUNT)[:COUNT]].tolist() for query in self.queries_for(bound)
+        ]
 
     def searcher(self, server: Server, make: MakeCommand, bound: int) -> Searcher:
         def load(breadth: int) -> list[bytes]:
@@ -129,7 +133,9 @@ def measure_sets(bench: Bench) -> None:
                 for server in servers:
                     ask(server, "SAVE")
         ways: dict[str, tuple[Server, MakeCommand]] = {
-            f"{server.program.name}, {coding}": (server, partial(vsim, coding)) for server in servers for coding in bench.codings
+            f"{server.program.name}, {coding}": (server, partial(vsim, coding))
+            for server in servers
+            for coding in bench.codings
         }
         bench.compare_servers("VSIM", ways)
     rounds = [[start_s(bench, number) for number in (0, 1)] for _ in range(bench.rounds)]
@@ -157,7 +163,9 @@ def measure_fields(bench: Bench) -> None:
         servers = [stack.enter_context(bench.start(number)) for number in (0, 1)]
         for server in servers:
             ask(server, *f"FT.CREATE i SCHEMA n NUMERIC v VECTOR HNSW {options}".split())
-        bench.fill("HSET with an HNSW field", servers, lambda n, vector: ["HSET", f"e{n}", "n", str(n % CLASSES), "v", vector])
+        bench.fill(
+            "HSET with an HNSW field", servers, lambda n, vector: ["HSET", f"e{n}", "n", str(n % CLASSES), "v", vector]
+        )
         bench.compare_servers("KNN in FT.SEARCH", {server.program.name: (server, knn) for server in servers})
 
 
@@ -215,7 +223,9 @@ class Graph:
     def __init__(self, bench: Bench, stack: ExitStack):
         program = Path(bench.programs[1].binary).with_name("examples") / "graph"
         command = [str(word) for word in (program, bench.path, *reversed(bench.vectors.shape))]
-        self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        self.process = stack.enter_context(
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        )
 
     def ask(self, task: str) -> list[int]:
         assert self.process.stdin and self.process.stdout

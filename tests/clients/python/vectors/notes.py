@@ -30,7 +30,9 @@ for storage, algorithm in (("hash", "hnsw"), ("json", "flat")):
     index = SearchIndex.from_dict(schema, redis_client=client)
     index.create(overwrite=True)
     pack = (lambda vector: array_to_buffer(vector, "float32")) if storage == "hash" else list
-    index.load([{"text": text, "topic": topic, "year": year, "vector": pack(embed(text))} for text, topic, year in NOTES])
+    index.load(
+        [{"text": text, "topic": topic, "year": year, "vector": pack(embed(text))} for text, topic, year in NOTES]
+    )
     index = SearchIndex.from_existing(storage, redis_client=client)
     assert index.schema.fields["vector"].attrs.dims == DIMENSION
 
@@ -45,7 +47,9 @@ for storage, algorithm in (("hash", "hnsw"), ("json", "flat")):
         assert years(index, kind("sofa", "text", sleepy, "vector", stopwords=None, **options))[0] == 2021
     index.delete(drop=True)
 
-cache = SemanticCache("answers", distance_threshold=0.2, ttl=600, vectorizer=CustomVectorizer(embed), redis_client=client)
+cache = SemanticCache(
+    "answers", distance_threshold=0.2, ttl=600, vectorizer=CustomVectorizer(embed), redis_client=client
+)
 cache.store("what is the capital of France", "Paris", metadata={"source": "atlas"})
 assert [hit["response"] for hit in cache.check("tell what is the capital of France")] == ["Paris"]
 assert cache.check("how tall are giraffes") == []
