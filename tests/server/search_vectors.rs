@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::atomic_moves::{move_slots, send_all};
 use crate::support::{
-    Client, DataDirectory, Protocol, Random, Reply, Server, check, run_on_owner, seed_from_environment, start_cluster,
-    wait_until,
+    Client, DataDirectory, Protocol, Random, Reply, Server, SetOnDrop, check, run_on_owner, seed_from_environment,
+    start_cluster, wait_until,
 };
 use crate::tool::{Directory, cairn};
 
@@ -105,6 +106,28 @@ fn vectors_without_a_direction_come_last_and_do_no_harm() {
         FT.SEARCH i "@v:[VECTOR_RANGE 2 $q]" PARAMS 2 q "\x00\x40" DIALECT 2 NOCONTENT  => [:1 "one"]
     "#;
     check(&mut Server::start().client(), conversation);
+}
+
+#[test]
+fn a_query_has_all_its_results_while_keys_are_deleted() {
+    let (server, mut random) = (Server::start(), new_random());
+    let (mut client, lines, is_done) = (server.client(), writes(60, &mut random), AtomicBool::new(false));
+    check(&mut client, CREATE);
+    send_all(&mut client, lines.iter().cloned());
+    std::thread::scope(|scope| {
+        let (_stop, mut writer) = (SetOnDrop(&is_done), server.client());
+        let (lines, is_done) = (&lines, &is_done);
+        scope.spawn(move || {
+            for number in (0..30).cycle().take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                check(&mut writer, &format!("DEL d:{number}\n{}", lines[number]));
+            }
+        });
+        for vector in (0..150).map(|_| format!("PARAMS 2 v {} DIALECT 2", word(&mut random))) {
+            let rows = client.run(&format!(r#"FT.AGGREGATE i "*=>[KNN 5 @v $v]" LOAD 1 t {vector}"#));
+            let hits = client.run(&format!(r#"FT.SEARCH i "*=>[KNN 5 @v $v]" NOCONTENT {vector}"#));
+            assert_eq!([rows.items().len(), hits.items().len()], [6, 6]);
+        }
+    });
 }
 
 #[test]

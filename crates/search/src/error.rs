@@ -32,6 +32,7 @@ pub enum DefinitionError {
     NoType(Excerpt),
     InvalidType(Excerpt),
     DuplicateField(Excerpt),
+    FieldNamedLikeOption,
     InvalidPath(Excerpt),
     /// Two options that exclude each other.
     Conflict(&'static str, &'static str),
@@ -52,6 +53,9 @@ impl fmt::Display for DefinitionError {
             DefinitionError::InvalidValue(option, value) => write!(out, "Invalid value `{value}` for {option}"),
             DefinitionError::NoType(name) => write!(out, "Field `{name}` does not have a type"),
             DefinitionError::InvalidType(name) => write!(out, "Invalid field type for field `{name}`"),
+            DefinitionError::FieldNamedLikeOption => {
+                out.write_str("A field has the name of an option. Put it first, or give SORTABLE and NOINDEX last")
+            }
             DefinitionError::DuplicateField(name) => write!(out, "Duplicate field in schema - {name}"),
             DefinitionError::InvalidPath(path) => write!(out, "Invalid JSONPath `{path}`"),
             DefinitionError::Conflict(one, other) => write!(out, "{one} cannot be used with {other}"),

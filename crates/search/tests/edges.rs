@@ -321,9 +321,9 @@ fn a_definition_keeps_its_arguments_in_the_order_of_redis() {
     let stored = |line: &str| new_index(line, 1).definition().arguments.join(&b' ');
     assert_eq!(
         stored("INDEXALL ENABLE TEMPORARY -1 SCHEMA t TEXT NOINDEX SORTABLE UNF NOSTEM g TAG SORTABLE SEPARATOR ;"),
-        b"TEMPORARY -1 SCHEMA t TEXT NOSTEM SORTABLE UNF NOINDEX g TAG SEPARATOR ; SORTABLE"
+        b"SCHEMA t TEXT NOSTEM SORTABLE UNF NOINDEX g TAG SEPARATOR ; SORTABLE"
     );
-    let with_field_unf = "SCHEMA t TEXT SORTABLE NOSTEM UNF TAG";
-    assert_eq!(stored(with_field_unf), with_field_unf.as_bytes());
-    assert_eq!(new_index("TEMPORARY 0 SCHEMA t TEXT", 1).definition().idle_seconds_max, None);
+    let with_field_unf = support::arguments("SCHEMA t TEXT SORTABLE NOSTEM UNF TAG");
+    assert!(cairn_search::Definition::parse(with_field_unf).is_err());
+    assert_eq!(stored("TEMPORARY 5 TEMPORARY 0 SCHEMA t TEXT"), b"SCHEMA t TEXT");
 }

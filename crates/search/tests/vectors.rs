@@ -194,29 +194,41 @@ fn a_saved_graph_needs_work_only_for_what_differs() {
     assert!(model.recall(60, &mut random) > 0.95);
 }
 
-#[test]
-fn a_range_has_no_far_vector_with_the_code_of_the_query() {
-    let (index, mut row) = (
-        new_index("SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 384 DISTANCE_METRIC L2 EF_CONSTRUCTION 10", 1),
-        Row::default(),
-    );
-    let vector = |first: f32, second: f32| bytes_of(&[&[first, second][..], &[0.0; 382]].concat());
-    let vectors: Vec<_> = (0..2000).map(|number| vector(1000.0 + 50.0 * number as f32, 3.0)).collect();
-    for (number, bytes) in vectors.iter().enumerate() {
-        row.read_hash(index.definition(), |_| Some(bytes)).unwrap();
+/// Returns the numbers of the hits for each query. All vectors are long in one direction, so their codes are too coarse.
+fn hits_among_coarse_codes(
+    metric: &str,
+    rest: impl Fn(usize) -> [f32; 2],
+    queries: &[(&str, [f32; 2])],
+) -> Vec<Vec<usize>> {
+    let schema = format!("SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 384 DISTANCE_METRIC {metric} EF_CONSTRUCTION 10");
+    let (index, mut row) = (new_index(&schema, 1), Row::default());
+    let vector = |[more, second]: [f32; 2]| bytes_of(&[&[1000.0 + more, second][..], &[0.0; 382]].concat());
+    for number in 0..2000_usize {
+        let bytes = vector(rest(number));
+        row.read_hash(index.definition(), |_| Some(&bytes)).unwrap();
         let _ = index.put(0, &number.to_le_bytes(), &row);
     }
     while index.work_on_graphs() {}
-    let (bytes, snapshot) = (vector(1000.0, -3.0), index.snapshot().0);
-    let options = QueryOptions { dialect: Dialect::Second, parameters: &[[b"v", &bytes]], ..QueryOptions::default() };
-    for (radius, total) in [(5, 0), (36, 1)] {
-        let mut query =
-            Query::parse(format!("@v:[VECTOR_RANGE {radius} $v]").as_bytes(), index.definition(), &options).unwrap();
+    let (snapshot, number) = (index.snapshot().0, |key: &[u8]| usize::from_le_bytes(key.try_into().unwrap()));
+    let hits = |(text, values): &(&str, [f32; 2])| {
+        let bytes = vector(*values);
+        let options =
+            QueryOptions { dialect: Dialect::Second, parameters: &[[b"v", &bytes]], ..QueryOptions::default() };
+        let mut query = Query::parse(text.as_bytes(), index.definition(), &options).unwrap();
         let lists = snapshot.find_vectors::<QueryError>(&query, &BY_SCORE, &mut |hit, _, compare| {
-            compare(Original::Bytes(&vectors[usize::from_le_bytes(hit.key.try_into().unwrap())]));
+            compare(Original::Bytes(&vector(rest(number(hit.key)))));
             Ok(())
         });
         query.lists = lists.unwrap();
-        assert_eq!(snapshot.search(&query, &BY_SCORE).unwrap().total, total);
-    }
+        snapshot.search(&query, &BY_SCORE).unwrap().hits.iter().map(|hit| number(hit.key)).collect()
+    };
+    queries.iter().map(hits).collect()
+}
+
+#[test]
+fn equal_codes_give_no_wrong_results() {
+    let ranges = [("@v:[VECTOR_RANGE 5 $v]", [0.0, -3.0]), ("@v:[VECTOR_RANGE 36 $v]", [0.0, -3.0])];
+    assert_eq!(hits_among_coarse_codes("L2", |number| [50.0 * number as f32, 3.0], &ranges), [vec![], vec![0]]);
+    let rest = |number| [0.0, if number % 700 == 9 { 3.0 } else { -3.0 }];
+    assert_eq!(hits_among_coarse_codes("IP", rest, &[("*=>[KNN 3 @v $v]", [0.0, 3.0])]), [[9, 709, 1409]]);
 }

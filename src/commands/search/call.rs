@@ -26,6 +26,8 @@ use crate::resp::{Protocol, ReplyError, ReplyWriter};
 pub(super) const WORKER_NANOS_MAX: u64 = 500_000;
 /// After its timeout, a query with partial results has this time to finish them.
 pub(super) const FINISH_MS: u64 = 1000;
+/// A KNN query begins again at most this often because one of its keys was deleted.
+const REPEATS_MAX: u8 = 20;
 
 /// FT.SEARCH index query [option ...]
 pub fn search(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -164,6 +166,7 @@ pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,
     is_cut: Cell<bool>,
+    repeat_count: Cell<u8>,
 }
 
 impl Deadline {
@@ -188,6 +191,12 @@ impl Deadline {
             self.end_ms.update(|end_ms| end_ms.map(|end_ms| end_ms.max(clock::steady_ms() + FINISH_MS)));
         }
         is_first
+    }
+
+    /// Counts a repetition that the query could do without. Returns false if it has had too many.
+    pub fn try_repeat(&self) -> bool {
+        self.repeat_count.update(|count| count.saturating_add(1));
+        self.repeat_count.get() <= REPEATS_MAX && !self.is_cut()
     }
 
     pub fn is_cut(&self) -> bool {

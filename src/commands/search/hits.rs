@@ -15,8 +15,8 @@ use crate::resp::{Protocol, ReplyError, ReplyWriter};
 pub(super) const REPLY_TOO_LARGE: ReplyError =
     ReplyError::new("ERR the reply is too large. Ask for fewer hits or fields");
 
-/// If a hit of a KNN clause with at most this count stops matching, the query begins again.
-const REPEATED_NEAREST_MAX: usize = 100;
+/// After a timeout, a partial result still sorts this many keys.
+const LATE_SORTED_KEYS: usize = 1000;
 
 /// The requested hits, in the protocol of the client.
 #[derive(Default)]
@@ -171,10 +171,6 @@ fn collect(
             if written.is_some() {
                 written_count += 1;
                 on_hit(&hit, out.bytes_after(start));
-            } else if scan.query.nearest().is_some_and(|(_, count)| count <= REPEATED_NEAREST_MAX)
-                && !scan.may_have_moved(&hit)
-            {
-                return Err(Stop::Outdated);
             } else {
                 dropped_count += 1;
                 out.truncate(start);
@@ -249,8 +245,10 @@ fn sort_by_values_of_keys(
     let mut bytes = 0;
     for at in 0..ranking.hits.len() {
         let (hit, sort_key) = &mut ranking.hits[at];
-        let value = scan.read_key(hit, access, |entry| Document::of(entry, clock::unix_ms())?.first(identifier)?);
-        *sort_key = match scan.unless_late(value)? {
+        scan.extend_if_late()?;
+        let read = || scan.read_key(hit, access, |entry| Document::of(entry, clock::unix_ms())?.first(identifier)?);
+        let is_wanted = at < LATE_SORTED_KEYS || !scan.is_partial();
+        *sort_key = match is_wanted.then(read).map(|value| scan.unless_late(value)).transpose()?.flatten() {
             None => {
                 ranking.total = at;
                 ranking.hits.truncate(at);

@@ -150,6 +150,10 @@ impl Scan<'_> {
         if (self.must_stop)() { self.accept_timeout() } else { Ok(()) }
     }
 
+    pub fn is_partial(&self) -> bool {
+        self.deadline.is_cut()
+    }
+
     /// Returns `None` after a timeout that the user accepts.
     pub fn unless_late<T>(&self, outcome: Result<T, Stop>) -> Result<Option<T>, Stop> {
         match outcome {
@@ -209,6 +213,16 @@ impl Scan<'_> {
         })?
     }
 
+    /// Is called for a hit that no longer matches. A query for the nearest vectors has no spare hits, so it begins again.
+    fn drop_hit<R>(&self, hit: &Hit<'_>) -> Result<Option<R>, Stop> {
+        let has_count = self.query.nearest().is_some() || self.selection.vector_part.is_some();
+        if has_count && !self.may_have_moved(hit) && self.deadline.try_repeat() {
+            Err(Stop::Outdated)
+        } else {
+            Ok(None)
+        }
+    }
+
     fn note_missing(&self, hit: &Hit<'_>) {
         if self.scope.is_some() {
             self.missing_keys.borrow_mut().insert(hit.key.to_vec());
@@ -250,11 +264,11 @@ impl Scan<'_> {
         if found.is_none() {
             self.note_missing(hit);
         }
-        let Some((new_row, result, copy)) = found.flatten() else { return Ok(None) };
+        let Some((new_row, result, copy)) = found.flatten() else { return self.drop_hit(hit) };
         if let Some(row) = &new_row
             && !self.query.matches(self.definition(), row, random::below(u64::MAX), self.must_stop)?
         {
-            return Ok(None);
+            return self.drop_hit(hit);
         }
         Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))).map(|result| (result, new_row)))
     }

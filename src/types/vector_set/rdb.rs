@@ -138,9 +138,7 @@ impl StoredElement {
         let (node, mut rest) = (set.load(&self.name, &self.attributes, &code, level)?, layers);
         for layer in 0..=level {
             let count = usize::try_from(rest.split_off(..2)?[0]).ok()?;
-            for other in rest.split_off(..count)?.iter().filter_map(|id| nodes_by_id.get(id)) {
-                set.load_link(layer, [node, *other]);
-            }
+            set.load_links(node, layer, rest.split_off(..count)?.iter().filter_map(|id| nodes_by_id.get(id).copied()));
             rest.split_off(..version)?;
         }
         nodes_by_id.insert(id, node).is_none().then_some(())

@@ -64,7 +64,7 @@ impl Definition {
         // In the new order, a field with the name of an option can get another meaning.
         let is_same = definition.arguments == arguments
             || Definition::parse_and_reorder(&definition.arguments).is_ok_and(|again| again == definition);
-        Ok(if is_same { definition } else { Definition { arguments, ..definition } })
+        if is_same { Ok(definition) } else { Err(Error::FieldNamedLikeOption) }
     }
 
     fn parse_and_reorder(arguments: &[Vec<u8>]) -> Result<Definition, Error> {
@@ -91,8 +91,14 @@ impl Definition {
             if rest.option("INDEXALL", Some)?.is_none() {
                 let start = rest.0;
                 definition.parse_option(&mut rest)?;
-                definition.arguments.extend_from_slice(rest.taken_since(start));
+                if !start[0].eq_ignore_ascii_case(b"TEMPORARY") {
+                    definition.arguments.extend_from_slice(rest.taken_since(start));
+                }
             }
+        }
+        // A permanent index has no such option. With `TEMPORARY 0`, a promoted Redis would delete the keys at once.
+        if let Some(seconds) = definition.idle_seconds_max {
+            definition.arguments.extend([b"TEMPORARY".to_vec(), seconds.to_string().into()]);
         }
         definition.arguments.push(b"SCHEMA".to_vec());
         while let Some(identifier) = rest.next() {

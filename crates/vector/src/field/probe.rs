@@ -87,8 +87,12 @@ impl Probe {
         !self.code.is_empty()
     }
 
-    pub(super) fn metric(&self) -> Metric {
-        self.settings.metric
+    /// Returns a lower bound for the distance of each vector that is as long as this code.
+    pub(super) fn distance_min(&self, code: &[u8]) -> f32 {
+        match self.settings.metric {
+            Metric::InnerProduct => 1.0 - CodeParts::of(&self.code).length * CodeParts::of(code).length,
+            Metric::Euclidean | Metric::Cosine => 0.0,
+        }
     }
 
     /// Returns the exact distance of the nearest of some vectors. It can be NaN. Returns `None` if there is no vector.

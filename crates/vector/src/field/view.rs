@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::probe::{Candidate, Probe};
 use super::{Owner, State};
-use crate::code::Metric;
 use crate::graph::{Breadth, GraphView};
 use crate::rank::{Nearest, Ranked};
 use crate::table::{PayloadFilter, Table};
@@ -107,7 +106,7 @@ impl FieldView {
         let breadth = Breadth { count, ef: ef.max(count + count / 8 + 2), scan_cost: exact_cost };
         let found = self.search(query, breadth)?.filter(|found| !self.are_too_coarse(query.probe, found));
         let Some(found) = found else { return Ok(false) };
-        found.into_iter().for_each(|candidate| list.offer(candidate));
+        found.into_iter().for_each(|it| list.offer(self.candidate(query.probe, it)));
         scan(&self.unlinked, query, list).map(|()| true)
     }
 
@@ -117,8 +116,9 @@ impl FieldView {
         let (mut ef, reach) = (FIRST_RANGE_EF, list.limit + list.limit.abs() * epsilon);
         while let Some(found) = self.search(query, Breadth { count: ef, ef, scan_cost: self.graph.len() / 2 })? {
             // Without results beyond the radius, the walk can have missed near ones.
-            if found.iter().filter(|candidate| candidate.low > reach).count() >= ef / 2 {
-                found.into_iter().for_each(|candidate| list.offer(candidate));
+            let candidates = found.iter().map(|it| self.candidate(query.probe, *it));
+            if candidates.clone().filter(|candidate| candidate.low > reach).count() >= ef / 2 {
+                candidates.for_each(|candidate| list.offer(candidate));
                 return scan(&self.unlinked, query, list).map(|()| true);
             }
             ef *= 2;
@@ -126,23 +126,24 @@ impl FieldView {
         Ok(false)
     }
 
-    fn search(&self, query: FieldQuery<'_>, breadth: Breadth) -> Result<Option<Vec<Candidate>>, Stopped> {
-        let (FieldQuery { probe, filter, must_stop }, table) = (query, self.graph.table());
+    fn search(&self, query: FieldQuery<'_>, breadth: Breadth) -> Result<Option<Vec<Ranked>>, Stopped> {
         let passes: PayloadFilter<'_, Owner> = &mut |owner| Ok(query.accepts(owner));
-        let passes = (filter.is_some() || self.has_orphans).then_some(passes);
-        let share = probe.likely_share();
-        let candidate =
-            |it: Ranked| probe.candidate(it.distance(), table.code(it.node()), table.payload(it.node()), share);
-        Ok(self
-            .graph
-            .search(&probe.code, breadth, passes, must_stop)?
-            .map(|it| it.into_iter().map(candidate).collect()))
+        let passes = (query.filter.is_some() || self.has_orphans).then_some(passes);
+        self.graph.search(&query.probe.code, breadth, passes, query.must_stop)
+    }
+
+    /// Returns a node of the graph with its likely bounds.
+    #[inline]
+    fn candidate(&self, probe: &Probe, found: Ranked) -> Candidate {
+        let table = self.graph.table();
+        probe.candidate(found.distance(), table.code(found.node()), table.payload(found.node()), probe.likely_share())
     }
 
     /// Returns true if the codes cannot tell the nearest vectors apart. Then the links were chosen by chance, too.
-    fn are_too_coarse(&self, probe: &Probe, found: &[Candidate]) -> bool {
-        let is_coarse = |last: &Candidate| last.low < last.high / 2.0 && last.low < found[0].high;
-        probe.metric() != Metric::InnerProduct && found.last().is_some_and(is_coarse)
+    fn are_too_coarse(&self, probe: &Probe, found: &[Ranked]) -> bool {
+        let floor = probe.distance_min(self.graph.table().code(found[found.len() - 1].node()));
+        let [first, last] = [0, found.len() - 1].map(|at| self.candidate(probe, found[at]));
+        last.low - floor < (last.high - floor) / 2.0 && last.low < first.high
     }
 }
 

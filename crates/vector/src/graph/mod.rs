@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 pub(crate) use self::insert::Plan;
 pub(crate) use self::search::Breadth;
 use crate::code::Codec;
+use crate::kernels::prefetch;
 use crate::pages::Pages;
 use crate::table::{PAYLOAD_PAGE_BYTES, Table};
 
@@ -147,6 +148,14 @@ impl<T: Clone + Default> GraphView<T> {
     #[inline(always)]
     pub fn links(&self, node: u32, layer: u8) -> impl Iterator<Item = u32> + Clone {
         self.cells(node, layer).iter().map(Link::get).take_while(|other| *other != NO_NODE)
+    }
+
+    /// Does nothing if the node does not exist.
+    #[inline]
+    pub fn prefetch_links(&self, node: u32) {
+        if (node as usize) < self.len() {
+            prefetch(self.bottom_links.get(node));
+        }
     }
 
     fn has_room(&self, node: u32, layer: u8) -> bool {

@@ -20,6 +20,8 @@ use crate::graph::{Action, Edit, Graph, LEVEL_MAX};
 use crate::reader::Reader;
 
 const VERSION: u8 = 1;
+/// A replay prefetches the links for the edit that is this many operations ahead.
+const PREFETCH_DISTANCE: usize = 8;
 
 mod tag {
     pub const CREATE: u8 = 1;
@@ -159,7 +161,10 @@ impl<'c> ParsedChanges<'c> {
 
     /// Runs the operations. Skips those that are impossible, so the set stays valid with any changes.
     pub fn apply(&self, set: &mut VectorSet) {
-        for operation in &self.operations {
+        for (at, operation) in self.operations.iter().enumerate() {
+            if let Some(Operation::Edit(later)) = self.operations.get(at + PREFETCH_DISTANCE) {
+                set.content.graph.prefetch_links(later.ends[1]);
+            }
             match *operation {
                 Operation::Add { level, name, attributes, code } => _ = set.load(name, attributes, code, level),
                 Operation::Remove(name) => _ = set.remove_with(name, Graph::swap_remove),

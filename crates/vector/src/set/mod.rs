@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use smallvec::SmallVec;
+
 pub use self::changes::{Changes, ParsedChanges};
 pub use self::projection::Projection;
 pub use self::view::{Element, Insertion, SetQuery, SetView};
@@ -204,9 +206,11 @@ impl VectorSet {
         (is_valid && self.note_added(&texts)).then(|| self.content.graph.push(code, texts, level))
     }
 
-    /// Adds a stored link. Ignores it if it is invalid, or if one of the nodes has no room.
-    pub fn load_link(&mut self, layer: u8, ends: [u32; 2]) {
-        self.content.graph.apply(Edit { action: Action::Link, layer, ends });
+    /// Adds stored links of a node. Ignores a link if it is invalid, or if one of its nodes has no room.
+    pub fn load_links(&mut self, node: u32, layer: u8, others: impl Iterator<Item = u32>) {
+        let graph = &mut self.content.graph;
+        let others: SmallVec<[u32; 32]> = others.inspect(|other| graph.prefetch_links(*other)).collect();
+        others.into_iter().for_each(|other| _ = graph.apply(Edit { action: Action::Link, layer, ends: [node, other] }));
     }
 
     /// Counts the texts of the next node. Returns false and changes nothing if the name exists.
