@@ -74,7 +74,10 @@ fn difference(index: &Index, line: &Value) -> Option<String> {
     let has_odd_option =
         query.split_once('~').is_some_and(|(_, rest)| rest.contains(['~', '$', '-']) || rest.contains("ismissing"));
     // It applies the weight of several tags twice, can drop that of a group, or extend it to later words.
-    let has_odd_weight = query.contains("$weight:3") && (query.contains(['|', '-']) || !query.ends_with("3})"));
+    // It also moves an operand into a weighted intersection after it.
+    let ends_with_intersection = query.rsplit_once(" ((").is_some_and(|(_, group)| group.contains(' '));
+    let has_odd_weight = query.contains("$weight:3")
+        && (query.contains(['|', '-']) || !query.ends_with("3})") || ends_with_intersection);
     let has_same_scores = query == "*" || !query.contains(['*', '%']) && !has_odd_option && !has_odd_weight;
     let is_sorted = arguments.contains(&&b"SORTBY"[..]);
     let is_same = scores.keys().eq(expected.keys())
