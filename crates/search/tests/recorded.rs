@@ -69,20 +69,29 @@ fn difference(index: &Index, line: &Value) -> Option<String> {
     let scores: BTreeMap<&[u8], f64> = found.iter().map(|(key, score)| (&key[..], *score)).collect();
     let expected: BTreeMap<&[u8], f64> =
         keys.iter().copied().zip(line[3].as_array().unwrap().iter().map(|score| score.as_f64().unwrap())).collect();
-    let is_close = |(key, score): (&&[u8], &f64)| (score - scores[key]).abs() <= score.abs() / 5000.0;
+    let has_expected_scores = |hits: &[(Vec<u8>, f64)]| {
+        let is_close = |score: &f64, other: &f64| (score - other).abs() <= score.abs() / 5000.0;
+        hits.len() == expected.len()
+            && hits.iter().all(|(key, other)| expected.get(&key[..]).is_some_and(|score| is_close(score, other)))
+    };
+    // Redis reads `a ((b c)=>{$weight:3})` as `((a b c)=>{$weight:3})`. Its scores must be those of this query.
+    let has_scores_of_moved_operand = || {
+        let moved = query.rsplit_once(" ((").filter(|_| query.ends_with("$weight:3})"));
+        let moved = moved.map(|(operand, group)| format!("(({operand} {group}"));
+        moved.is_some_and(|moved| {
+            search(index, &[&[moved.as_bytes()], &arguments[1..]].concat()).is_ok_and(|hits| has_expected_scores(&hits))
+        })
+    };
     // Redis scores a pattern by any of its words. In an optional part, it ignores some weights and scores some filters.
     let has_odd_option =
         query.split_once('~').is_some_and(|(_, rest)| rest.contains(['~', '$', '-']) || rest.contains("ismissing"));
     // It applies the weight of several tags twice, can drop that of a group, or extend it to later words.
-    // It also moves an operand into a weighted intersection after it.
-    let ends_with_intersection = query.rsplit_once(" ((").is_some_and(|(_, group)| group.contains(' '));
-    let has_odd_weight = query.contains("$weight:3")
-        && (query.contains(['|', '-']) || !query.ends_with("3})") || ends_with_intersection);
+    let has_odd_weight = query.contains("$weight:3") && (query.contains(['|', '-']) || !query.ends_with("3})"));
     let has_same_scores = query == "*" || !query.contains(['*', '%']) && !has_odd_option && !has_odd_weight;
     let is_sorted = arguments.contains(&&b"SORTBY"[..]);
     let is_same = scores.keys().eq(expected.keys())
         && (!is_sorted || found.iter().map(|(key, _)| key).eq(&keys))
-        && (!has_same_scores || expected.iter().all(is_close));
+        && (!has_same_scores || has_expected_scores(&found) || has_scores_of_moved_operand());
     (!is_same).then(|| found.iter().map(|(key, score)| format!("{}: {score:.4} ", key.escape_ascii())).collect())
 }
 
