@@ -194,7 +194,8 @@ fn a_saved_graph_needs_work_only_for_what_differs() {
     assert!(model.recall(60, &mut random) > 0.95);
 }
 
-/// Returns the numbers of the hits for each query. All vectors are long in one direction, so their codes are too coarse.
+/// Returns the hits of each query, as numbers of documents. The first number of each vector is so large that the codes
+/// lose the second one.
 fn hits_among_coarse_codes(
     metric: &str,
     rest: impl Fn(usize) -> [f32; 2],

@@ -26,7 +26,7 @@ use crate::resp::{Protocol, ReplyError, ReplyWriter};
 pub(super) const WORKER_NANOS_MAX: u64 = 500_000;
 /// After its timeout, a query with partial results has this time to finish them.
 pub(super) const FINISH_MS: u64 = 1000;
-/// A KNN query begins again at most this often because one of its keys was deleted.
+/// A KNN query begins again if one of its hits was deleted. This is the limit for such repetitions.
 const REPEATS_MAX: u8 = 20;
 
 /// FT.SEARCH index query [option ...]
@@ -193,7 +193,7 @@ impl Deadline {
         is_first
     }
 
-    /// Counts a repetition that the query could do without. Returns false if it has had too many.
+    /// Counts one repetition of a KNN query. Returns false after too many, or after a timeout.
     pub fn try_repeat(&self) -> bool {
         self.repeat_count.update(|count| count.saturating_add(1));
         self.repeat_count.get() <= REPEATS_MAX && !self.is_cut()

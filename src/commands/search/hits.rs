@@ -39,7 +39,7 @@ struct Ranking<'s> {
 struct SentHit<'p> {
     score: f64,
     sort_value: Cell<'p>,
-    /// From the vector of the KNN clause.
+    /// The distance from the vector of the KNN clause, or 0 without such a clause.
     distance: f64,
     /// The id and the slot.
     age: (u64, u64),

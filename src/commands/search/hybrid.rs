@@ -32,7 +32,7 @@ struct VsimClause<'a> {
     name: Option<&'a [u8]>,
 }
 
-/// Parses from the end of the text query on. Gives `selection` its scorer and its vector part.
+/// Parses the clauses after the text query. Sets the scorer and the vector part of `selection`.
 pub(super) fn parse_clauses<'a>(
     arguments: &mut Arguments<'a>,
     selection: &mut Selection<'a>,
@@ -130,7 +130,7 @@ impl<'a> VsimClause<'a> {
             Wanted::Nearest(count) => [format!("*=>[KNN {count} ").as_bytes(), &field, b" ", vector].concat(),
             Wanted::Within(radius) => [&field, format!(":[VECTOR_RANGE {radius} ").as_bytes(), vector].concat(),
         };
-        // A range computes exact distances only if they have a name.
+        // Without a name for the distance, a range query would not compute it.
         [&clause[..], b"]=>{", &self.attributes, b"$YIELD_DISTANCE_AS: __hybrid_distance}"].concat()
     }
 }

@@ -24,7 +24,7 @@ const DIRECTORY_NAME: &str = "cairn-graphs";
 const NODES_MIN: usize = 1000;
 /// A running server saves its graphs at most this often.
 const PERIOD_MS: u64 = 30_000;
-/// A running server saves a graph after it has changed by one node in this many.
+/// A running server saves a graph if it has more changes than its nodes divided by this number.
 const CHANGED_SHARE_DIVISOR: u64 = 16;
 
 /// The state of the VECTOR fields of one index, in their order.
@@ -178,7 +178,7 @@ impl Engine {
                 .flatten()
                 .flatten()
                 .filter(|file| !used.contains(&file.file_name()));
-            // A file that stays only takes space.
+            // Errors are ignored, because an unused file only takes space.
             unused.for_each(|file| _ = fs::remove_file(file.path()));
         }
     }

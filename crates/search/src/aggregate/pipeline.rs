@@ -19,7 +19,7 @@ pub struct PipelineOptions<'a> {
     pub adds_scores: bool,
     /// A loaded JSON path shows all its values, as an array. The steps still use its first value.
     pub shows_arrays: bool,
-    /// The query, if it can have vectors. The rows have its named distances.
+    /// The query, if the index has VECTOR fields. Each distance that has a name becomes a property of the rows.
     pub query: Option<&'a Query>,
     /// For FT.HYBRID. Its matches are those of [`Snapshot::unite_best`](crate::Snapshot::unite_best).
     pub hybrid: Option<Hybrid<'a>>,
@@ -42,7 +42,7 @@ pub(super) enum Input {
     Key,
     Score,
     Terms,
-    /// The number of the document in one of the lists of the query.
+    /// The distance or the score that this list of the query has for the document.
     Listed(usize),
     /// The first value of the field with this number.
     Number(usize),
@@ -118,7 +118,7 @@ pub struct Pipeline {
     pub(super) source_columns: Vec<usize>,
     /// There is at least one.
     pub(super) stages: Vec<Stage>,
-    /// If it is set, the first stage only collects the rows for it.
+    /// With a ranking, the first stage only collects rows. The ranking then keeps the best ones.
     pub(super) ranking: Option<Ranking>,
     /// In the order of the reply.
     pub(super) properties: Vec<Property>,

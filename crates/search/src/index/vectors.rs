@@ -16,7 +16,7 @@ pub struct VectorField {
     pub(crate) vectors: RwLock<FieldVectors>,
 }
 
-/// A field as a snapshot has it.
+/// The vectors of a field at the time of a snapshot.
 pub(crate) struct VectorSnapshot {
     pub field: Arc<VectorField>,
     pub view: FieldView,

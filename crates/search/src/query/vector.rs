@@ -50,7 +50,7 @@ impl Parser<'_> {
         matches!(self.lexer.token, Token::Term(Term::Word(text)) if text.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// Parses a KNN clause from its arrow on.
+    /// Parses a KNN clause. The current token is its `=>`.
     pub fn nearest(&mut self) -> Result<(), QueryError> {
         self.lexer.advance();
         self.expect(b'[', "[")?;
@@ -80,7 +80,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses a range from its word VECTOR_RANGE on.
+    /// Parses a range. The current token is VECTOR_RANGE.
     pub fn vector_range(&mut self, offset: usize, name: &[u8]) -> Result<Node, QueryError> {
         self.lexer.advance();
         let (radius_offset, radius) = (self.lexer.start, self.number()?);

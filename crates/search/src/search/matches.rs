@@ -60,7 +60,7 @@ impl<'s> Matches<'s> {
         &self.0
     }
 
-    /// Returns the number of a match in one of the lists of the query.
+    /// Returns the distance or the score that a list of the query has for a match.
     pub(crate) fn listed(&self, list: usize, found: Match<'s>) -> Option<f64> {
         self.1.get(list)?.value(found.age().0)
     }

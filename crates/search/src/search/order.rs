@@ -15,7 +15,7 @@ pub enum Order {
     Score,
     /// By the first value of a numeric or sortable field. Documents without a value come last in both directions.
     Field { field: usize, is_descending: bool },
-    /// By the numbers in one of [`Query::lists`](crate::Query::lists). Other documents and NaN come last.
+    /// By the distances in one of [`Query::lists`](crate::Query::lists). Documents without a distance come last.
     Distance { list: usize, is_descending: bool },
     /// The oldest first. This is the cheapest order.
     Age,

@@ -17,9 +17,9 @@ use crate::index::{Snapshot, VectorSnapshot};
 use crate::query::{DocumentList, Kind, Query, VectorClause, Wanted};
 use crate::row;
 
-/// Cost of one lookup of a code, in steps of a walk.
+/// To look up the code of a document takes as long as this many steps in the graph.
 const STEPS_PER_LOOKUP: usize = 2;
-/// Cost of one lookup of a code, in scanned codes.
+/// To look up the code of a document takes as long as a scan of this many codes.
 const SCANNED_PER_LOOKUP: usize = 5;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;
@@ -31,7 +31,8 @@ pub enum Original<'a> {
     Json(Value<'a>),
 }
 
-/// Passes the present value of a field of a hit to its last argument, unless the key or the field is gone.
+/// Reads a field from the key of a hit, and calls its last argument with the value. Does not call it if the key or
+/// the field is gone.
 pub type VectorReader<'r, E> = &'r mut dyn FnMut(&Hit<'_>, &Field, &mut dyn FnMut(Original<'_>)) -> Result<(), E>;
 
 impl From<Stopped> for QueryError {
@@ -189,7 +190,7 @@ impl Finder<'_, '_> {
             self.with_query(|query| view.scan(query, &mut list))?;
         }
         for candidate in list.finish().0 {
-            // The bounds of a walk are only likely.
+            // After a walk, the bounds are estimates. The true distance can be larger.
             let is_certain = !has_walked && self.clause.name.is_none() && f64::from(candidate.high) <= radius;
             if !found.contains_key(&candidate.document) {
                 let distance = if is_certain { Some(radius) } else { self.distance(candidate, read)? };

@@ -8,7 +8,7 @@ use crate::code::{CodeParts, Codec, Coding, Metric, length_of};
 use crate::kernels::Kernel;
 use crate::number_type::NumberType;
 
-/// Shorter vectors keep their floats, because bytes would save little and lose much.
+/// Shorter vectors stay floats. Bytes would save little memory, and lose much precision.
 const QUANTIZED_DIMENSION_MIN: usize = 33;
 /// The error includes these shares of the length. They cover the rounding in a distance of floats, and of bytes.
 const FLOATS_SLACK: f32 = 4e-6;
@@ -82,7 +82,7 @@ impl Probe {
         })
     }
 
-    /// Returns false if each distance is NaN or infinite. Such a probe must not be given to a search.
+    /// Returns false if the vector has NaN or infinity, or is zero under the cosine. A search needs a valid probe.
     pub fn is_valid(&self) -> bool {
         !self.code.is_empty()
     }

@@ -109,7 +109,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Adds the steps of the open operators that have at least this precedence.
+    /// Turns the waiting operators into steps, if they have at least this precedence.
     fn close(&mut self, precedence: u8) {
         loop {
             self.filter.steps.push(match self.open.last() {

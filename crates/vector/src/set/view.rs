@@ -35,7 +35,7 @@ impl<'s> Element<'s> {
         self.graph.table().code(self.node)
     }
 
-    /// Returns the vector, as far as its code has kept it.
+    /// Returns the decoded vector. Quantization can have changed its numbers.
     pub fn values(self) -> Vec<f32> {
         let codec = &self.graph.table().codec;
         let length = if codec.coding == Coding::Bits { 1.0 } else { CodeParts::of(self.code()).length };
