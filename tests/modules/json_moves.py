@@ -8,14 +8,14 @@ The documents are the records of Debian's package iso-codes, each of its files a
 
 import json
 import shutil
-import subprocess
 import sys
 import threading
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 
-from servers import PEERS_WITH_JSON, Client, Server, wait_until
+from servers import PEERS_WITH_JSON, Client, Server, export_file, wait_until
 
 FILES = sorted(Path("/usr/share/iso-codes/json").glob("iso_*.json"))
 SPECIAL = {
@@ -148,11 +148,7 @@ def move_in_and_back(binary, modules, name, start_peer):
         cairn.process.terminate()
         cairn.process.wait()
 
-        def export(folder):
-            tool = Path(binary).with_name("cairn")
-            subprocess.run([tool, "export", cairn.folder, "--rdb", folder / "dump.rdb", "--for", name], check=True)
-
-        with new_peer(prepare=export) as exported:
+        with new_peer(prepare=partial(export_file, binary, cairn.folder, name)) as exported:
             assert_same(f"cairn export for {name}", expected, exported)
 
 

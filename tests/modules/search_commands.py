@@ -9,12 +9,10 @@ MODULES is a folder with rejson.so and redisearch.so, and with rejson-2.so and r
 
 import shlex
 import shutil
-import subprocess
 import sys
 from functools import partial
-from pathlib import Path
 
-from servers import Client, Server, redis_stack_with_search, redis_with_search, wait_until
+from servers import Client, Server, export_file, redis_stack_with_search, redis_with_search, wait_until
 
 DATA = """
 FT.CREATE gone SCHEMA a TEXT
@@ -24,6 +22,10 @@ FT.ALTER h SCHEMA ADD l GEO body TEXT INDEXEMPTY
 FT.CREATE j ON JSON FILTER @n>0 LANGUAGE german SCORE 0.5 NOFREQS SCHEMA $.n AS n NUMERIC $.t[*] AS t TAG \
   $.s AS s TEXT SORTABLE
 FT.CREATE m PREFIX 1 d: SCHEMA t TEXT WEIGHT 2 body TEXT n NUMERIC
+FT.CREATE w PREFIX 1 w: SCHEMA t TEXT SORTABLE weight NUMERIC g TAG
+FT.ALTER w SCHEMA ADD separator TEXT
+FT.ALTER w SCHEMA ADD noindex TAG
+HSET w:1 t box weight 5 g a separator dash noindex yes
 FT.CREATE o PREFIX 1 o: TEMPORARY 3600 PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en f GEOSHAPE FLAT s GEOSHAPE
 FT.CREATE z PREFIX 1 z: LANGUAGE chinese SCHEMA t TEXT
 FT.CREATE v PREFIX 1 v: SCHEMA t TEXT n NUMERIC f VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC IP INDEXMISSING \
@@ -70,6 +72,7 @@ h '@n:[$a $b]' PARAMS 4 a 0 b 2 DIALECT 2 RETURN 1 nope
 h hello INFIELDS 1 body
 h * LIMIT 0 0
 h hounds NOCONTENT
+w '@weight:[5 5] @separator:dash @noindex:{yes}' NOCONTENT
 m 'hello run' HIGHLIGHT TAGS [ ] RETURN 2 t body
 h * LIMIT 5 5
 o john WITHSCORES NOCONTENT
@@ -130,7 +133,7 @@ def fill(client):
 def replies(server):
     """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
     found = {}
-    for name in "hjmovz":
+    for name in "hjmovwz":
         wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
     for protocol in (2, 3):
         client = Client(server.port, protocol)
@@ -217,7 +220,7 @@ def move(what, start_source, start_target, expected=None):
             assert_same(f"{what}: flush of another database", expected, early)
         source.client("FT.DROPINDEX", "m")
         source.client("DEL", "words")
-        for name in "hovz":
+        for name in "hovwz":
             source.client("FT.DROPINDEX", name, "DD")
         assert source.client("WAIT", 2, 0) == b"2"
         assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")
@@ -230,13 +233,19 @@ def export(binary, name, start_target, expected):
         fill(cairn.client)
         cairn.process.terminate()
         cairn.process.wait()
-
-        def write_file(folder):
-            tool = Path(binary).with_name("cairn")
-            subprocess.run([tool, "export", cairn.folder, "--rdb", folder / "dump.rdb", "--for", name], check=True)
-
-        with start_target(prepare=write_file) as target:
+        with start_target(prepare=partial(export_file, binary, cairn.folder, name)) as target:
             assert_same(f"cairn export for {name}", expected, target)
+
+
+def move_epsilon(start_source, start_target):
+    """This option needs a newer version of the stored definition."""
+    with start_source() as source:
+        source.client(*"FT.CREATE v SCHEMA g VECTOR HNSW 8 TYPE INT8 DIM 2 DISTANCE_METRIC L2 EPSILON 0.5".split())
+        source.client("HSET", "k", "g", "ab")
+        source.client("SAVE")
+        with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
+            query = ("FT.SEARCH", "v", "@g:[VECTOR_RANGE 1 $v]", "PARAMS", 2, "v", "ac", "NOCONTENT", "DIALECT", 2)
+            wait_until("the key is found", lambda: b"$1\r\nk\r\n" in target.client.raw(*query))
 
 
 def main():
@@ -255,12 +264,14 @@ def main():
     move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis)
     export(binary, "redis8", redis, cairn_replies)
+    move_epsilon(cairn, redis)
+    move_epsilon(redis, cairn)
     # Redis Stack has another default scorer, other counts in FT.AGGREGATE, and fewer fields in FT.INFO.
     # So each target must reply like a server of its own kind that got the commands from a client.
     move("Redis Stack to Cairn", partial(stack, "--appendonly", "yes"), cairn, cairn_replies)
     move("Cairn to Redis Stack", cairn, stack, stack_replies)
     export(binary, "redis-stack", stack, stack_replies)
-    print("7 passed, 0 failed")
+    print("9 passed, 0 failed")
 
 
 if __name__ == "__main__":

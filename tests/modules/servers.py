@@ -128,3 +128,9 @@ def valkey_with_json(modules, *options, prepare=None):
 
 # By their names in `cairn export --for`.
 PEERS_WITH_JSON = {"redis8": redis_with_json, "redis-stack": redis_stack, "valkey-json": valkey_with_json}
+
+
+def export_file(binary, data, peer_name, folder):
+    """Writes a snapshot of the stopped Cairn in `data` to `folder`."""
+    tool = Path(binary).with_name("cairn")
+    subprocess.run([tool, "export", data, "--rdb", folder / "dump.rdb", "--for", peer_name], check=True)

@@ -6,7 +6,8 @@ use std::cell::Cell;
 
 use cairn_json::{Limits, Parsed};
 use cairn_search::{
-    Definition, Dialect, Expression, Index, Order, Query, QueryError, QueryOptions, Row, Scalar, SearchOptions,
+    Definition, DefinitionError, Dialect, Expression, Index, Item, NamedDefinition, Order, Query, QueryError,
+    QueryOptions, Row, Scalar, SearchOptions,
 };
 use support::{BY_SCORE, Random, arguments, new_index, parse, row};
 
@@ -219,7 +220,32 @@ fn invalid_definitions_are_refused() {
     }
     let definition = Definition::parse(arguments("SCHEMA t TEXT")).unwrap();
     assert_eq!(definition.with_fields(&[b"n", b"NUMERIC"]), Definition::parse(arguments("SCHEMA t TEXT n NUMERIC")));
-    assert!(definition.with_fields(&[b"SORTABLE", b"TAG", b"x", b"TAG"]).is_err());
+}
+
+#[test]
+fn a_field_can_have_the_name_of_an_option() {
+    let names = |definition: &Definition| definition.fields.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
+    let created = Definition::parse(arguments("SCHEMA t TEXT SORTABLE weight TAG NOINDEX separator TEXT")).unwrap();
+    assert_eq!(names(&created), arguments("t weight separator"));
+    let error = Definition::parse(arguments("SCHEMA t TEXT SORTABLE weight NUMERIC x WORDS")).unwrap_err();
+    assert_eq!(error, DefinitionError::InvalidType(b"x"[..].into()));
+
+    let options = "weight phonetic nostem separator casesensitive sortable unf noindex indexmissing indexempty \
+                   withsuffixtrie flat spherical as SCHEMA";
+    let vector = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
+    for kind in ["TEXT", "TEXT SORTABLE", "TAG", "TAG NOINDEX", "NUMERIC", "GEO", "GEOSHAPE", vector] {
+        for name in arguments(options) {
+            let first = Definition::parse(arguments(&format!("SCHEMA f {kind}"))).unwrap();
+            let altered = first.with_fields(&[&name, b"TAG"]).unwrap().with_fields(&[b"z", b"TEXT"]).unwrap();
+            assert_eq!((&altered.fields[0], names(&altered)), (&first.fields[0], vec![b"f".into(), name, b"z".into()]));
+            let item = Item::Index(NamedDefinition::new(b"i".into(), altered.clone().into()));
+            assert_eq!(Item::decode(&item.encode()).as_ref(), Some(&item));
+            let commands = item.commands("FT.CREATE");
+            let created = Definition::parse(commands[0][2..].iter().map(|word| word.to_vec()).collect());
+            let replayed = commands[1..].iter().try_fold(created.unwrap(), |old, alter| old.with_fields(&alter[4..]));
+            assert_eq!(replayed, Ok(altered));
+        }
+    }
 }
 
 #[test]
@@ -325,5 +351,6 @@ fn a_definition_keeps_its_arguments_in_the_order_of_redis() {
     );
     let with_field_unf = support::arguments("SCHEMA t TEXT SORTABLE NOSTEM UNF TAG");
     assert!(cairn_search::Definition::parse(with_field_unf).is_err());
+    assert_eq!(stored("TEMPORARY 99999999999 SCHEMA t TEXT"), b"TEMPORARY 4294967295 SCHEMA t TEXT");
     assert_eq!(stored("TEMPORARY 5 TEMPORARY 0 SCHEMA t TEXT"), b"SCHEMA t TEXT");
 }

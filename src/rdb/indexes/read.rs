@@ -118,7 +118,7 @@ impl Items {
         }
         arguments.add("SCHEMA");
         arguments.0.extend(schema.0);
-        let definition = Arc::new(Definition::parse(arguments.0).ok()?);
+        let definition = Arc::new(Definition::parse_stored(&arguments.0).ok()?);
         let (aliases, synonyms) = (aliases.into_iter().collect(), Arc::new(synonyms));
         Some(Item::Index(NamedDefinition { name, aliases, definition, synonyms }))
     }
@@ -126,6 +126,8 @@ impl Items {
     fn field(&mut self, schema: &mut Arguments) -> Option<()> {
         let (name, path) = (self.text()?, self.optional_text()?);
         let (kind, options, _sort_place) = (self.integer()?, self.integer()?, self.integer()?);
+        // Otherwise a name such as `weight` would be an option of the field before it.
+        schema.add_option("SCHEMA", "ADD");
         if let Some(path) = path {
             schema.add(path);
             schema.add("AS");

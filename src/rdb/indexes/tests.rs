@@ -7,7 +7,8 @@ use cairn_search::{Definition, Dictionary, Item, NamedDefinition, Synonyms};
 use crate::base::random::Rng;
 use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbWriteOptions, RdbWriter};
 
-const DEFINITIONS: [&str; 5] = [
+const DEFINITIONS: [&str; 6] = [
+    "SCHEMA t TEXT SORTABLE weight TEXT SCHEMA ADD nostem TAG SCHEMA ADD separator GEOSHAPE SCHEMA ADD flat GEO",
     "SCHEMA a TEXT",
     "TEMPORARY 90 LANGUAGE tagalog SCHEMA a TEXT PHONETIC dm:en b GEOSHAPE FLAT c GEOSHAPE INDEXMISSING",
     "PREFIX 2 a: b: NOOFFSETS NOFREQS STOPWORDS 2 x y SCHEMA t AS title TEXT WEIGHT 2.5 NOSTEM WITHSUFFIXTRIE SORTABLE \
@@ -25,7 +26,9 @@ fn samples() -> Vec<Item> {
         Item::Index(NamedDefinition {
             name: vec![b'i', number],
             aliases: (0..number).map(|alias| vec![number, alias]).collect(),
-            definition: Arc::new(Definition::parse(text.split(' ').map(|word| word.into()).collect()).unwrap()),
+            definition: Arc::new(
+                Definition::parse_stored(&text.split(' ').map(Vec::from).collect::<Vec<_>>()).unwrap(),
+            ),
             synonyms: Arc::new(synonyms),
         })
     };
@@ -53,7 +56,8 @@ fn definitions_keep_all_options() {
     let without_arguments = |item: &Item| {
         let mut item = item.clone();
         if let Item::Index(index) = &mut item {
-            Arc::make_mut(&mut index.definition).arguments.clear();
+            let definition = Arc::make_mut(&mut index.definition);
+            (definition.arguments, definition.places) = Default::default();
         }
         item
     };

@@ -1,7 +1,7 @@
 //! An *item* is an index with its name, aliases and synonyms, or a dictionary. Files and full syncs store it like this:
 //!
 //! ```text
-//! index       "#!index 1\n"; a list with the name and the aliases; a list with the arguments of FT.CREATE;
+//! index       "#!index 1\n"; a list with the name and the aliases; a list with `Definition::arguments`;
 //!             for each group of synonyms, a list with its name and its words
 //! dictionary  "#!dictionary 1\n"; a list with the name and the words
 //! list        the number of its texts; for each text its length and its bytes. Numbers have 4 bytes, little-endian
@@ -81,7 +81,12 @@ impl Item {
         };
         match self {
             Item::Index(NamedDefinition { name, aliases, definition, synonyms }) => {
-                let mut all = vec![command(create, name, &mut definition.arguments.iter())];
+                let (mut all, mut start) = (Vec::new(), 0);
+                for end in definition.places.alterations.iter().copied().chain([definition.arguments.len()]) {
+                    let verb = if start == 0 { create } else { "FT._ALTERIFNX" };
+                    all.push(command(verb, name, &mut definition.arguments[start..end].iter()));
+                    start = end;
+                }
                 all.extend(aliases.iter().map(|alias| command("FT.ALIASUPDATE", alias, &mut [name].into_iter())));
                 for (group, words) in synonyms.groups() {
                     let mut update = command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words));
@@ -129,7 +134,8 @@ impl Item {
             return (rest.is_empty() && !words.is_empty()).then_some(Item::Dictionary(Dictionary { name, words }));
         }
         let (mut rest, mut synonyms) = (bytes.strip_prefix(INDEX_START)?, Synonyms::default());
-        let ((name, aliases), definition) = (take_named(&mut rest)?, Definition::parse(take_list(&mut rest)?).ok()?);
+        let ((name, aliases), definition) =
+            (take_named(&mut rest)?, Definition::parse_stored(&take_list(&mut rest)?).ok()?);
         while !rest.is_empty() {
             let (group, words) = take_named(&mut rest)?;
             words.iter().for_each(|word| synonyms.add(&group, word));

@@ -31,10 +31,19 @@ pub enum KeyType {
     Json,
 }
 
+/// Places in [`Definition::arguments`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ArgumentPlaces {
+    /// Where each FT.ALTER begins.
+    alterations: Vec<usize>,
+    last_field: Option<usize>,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Definition {
-    /// The arguments of FT.CREATE after the name of the index.
+    /// The arguments of FT.CREATE after the name of the index, and then those of each necessary FT.ALTER.
     pub arguments: Vec<Vec<u8>>,
+    pub places: ArgumentPlaces,
     pub key_type: KeyType,
     /// A key must begin with one of them. There is at least one.
     pub prefixes: Vec<Vec<u8>>,

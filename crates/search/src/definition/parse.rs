@@ -1,11 +1,16 @@
 //! Parses the arguments of FT.CREATE. The options of a field can have any order. The definition keeps its arguments in
 //! a form that each release of Redis accepts, because replicas get them.
+//!
+//! FT.ALTER can add a field whose name would be an option of the field before it, such as `weight` after a TEXT field.
+//! In the stored form, the words [`ALTERATION`] stand before such a field.
 
 use std::collections::BTreeSet;
 
 use cairn_json::{Limits, Path};
 
-use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions, VectorOptions};
+use super::{
+    ArgumentPlaces, Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions, VectorOptions,
+};
 use crate::error::DefinitionError as Error;
 use crate::expression::Expression;
 use crate::number::{parse_count, parse_number};
@@ -15,9 +20,25 @@ use crate::text::{Language, to_lower_case};
 const FIELDS_MAX: usize = 1024;
 const TEXT_FIELDS_MAX: usize = FieldSet::BITS as usize;
 const STOP_WORDS_MAX: usize = 1024;
+/// A longer time of TEMPORARY counts as this one, which is 136 years.
+const IDLE_SECONDS_MAX: i64 = u32::MAX as i64;
 const HINTS: [&str; 4] = ["MAXTEXTFIELDS", "NOHL", "NOFREQS", "SKIPINITIALSCAN"];
 /// As in Redis, all of them mean the algorithm Double Metaphone.
 const MATCHERS: [&str; 4] = ["dm:en", "dm:es", "dm:fr", "dm:pt"];
+
+/// No field can begin with these words, because ADD is no type.
+const ALTERATION: [&[u8]; 2] = [b"SCHEMA", b"ADD"];
+/// Redis needs these options last, in this order.
+const LAST_OPTIONS: [&str; 2] = ["SORTABLE", "NOINDEX"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grammar {
+    /// After one of the [`LAST_OPTIONS`], any other word is the name of the next field.
+    Redis,
+    AnyOrder,
+    /// Like `Redis`, and with [`ALTERATION`].
+    Stored,
+}
 
 /// The arguments that are not parsed yet.
 struct Arguments<'a>(&'a [Vec<u8>]);
@@ -60,16 +81,54 @@ impl<'a> Arguments<'a> {
 impl Definition {
     /// `arguments` follow the name of the index.
     pub fn parse(arguments: Vec<Vec<u8>>) -> Result<Definition, Error> {
-        let definition = Definition::parse_and_reorder(&arguments)?;
-        // In the new order, a field with the name of an option can get another meaning.
-        let is_same = definition.arguments == arguments
-            || Definition::parse_and_reorder(&definition.arguments).is_ok_and(|again| again == definition);
-        if is_same { Ok(definition) } else { Err(Error::FieldNamedLikeOption) }
+        let mut rest = Arguments(&arguments);
+        let definition = Definition::parse_options(&mut rest)?.with_any_order(rest.0)?;
+        if definition.places.alterations.is_empty() { Ok(definition) } else { Err(Error::FieldNamedLikeOption) }
     }
 
-    fn parse_and_reorder(arguments: &[Vec<u8>]) -> Result<Definition, Error> {
+    /// Parses [`Definition::arguments`]. SCHEMA ADD can stand before any field, and ends the field before it.
+    pub fn parse_stored(arguments: &[Vec<u8>]) -> Result<Definition, Error> {
+        let mut rest = Arguments(arguments);
+        Definition::parse_options(&mut rest)?.with_schema(&mut rest, Grammar::Stored)
+    }
+
+    /// Returns the definition after FT.ALTER. `fields` follow its word ADD. The new arguments end with them, in the
+    /// order of Redis.
+    pub fn with_fields(&self, fields: &[&[u8]]) -> Result<Definition, Error> {
+        let definition = self.with_any_order(&fields.iter().map(|argument| argument.to_vec()).collect::<Vec<_>>())?;
+        let is_one_command = definition.places.alterations.last() <= Some(&self.arguments.len());
+        if is_one_command { Ok(definition) } else { Err(Error::FieldNamedLikeOption) }
+    }
+
+    /// Adds fields. If Redis accepts their arguments, they have its meaning.
+    fn with_any_order(&self, fields: &[Vec<u8>]) -> Result<Definition, Error> {
+        let (mut as_in_redis, mut in_any_order) = (Arguments(fields), Arguments(fields));
+        self.clone().with_schema(&mut as_in_redis, Grammar::Redis).or_else(|first| {
+            let parsed = self.clone().with_schema(&mut in_any_order, Grammar::AnyOrder);
+            // The attempt that has come further has the better error.
+            parsed.map_err(|second| if as_in_redis.0.len() < in_any_order.0.len() { first } else { second })
+        })
+    }
+
+    fn with_schema(mut self, rest: &mut Arguments<'_>, grammar: Grammar) -> Result<Definition, Error> {
+        if rest.0.is_empty() {
+            return Err(Error::NoFields);
+        }
+        while !rest.0.is_empty() {
+            if grammar == Grammar::Stored && rest.0.iter().take(ALTERATION.len()).eq(ALTERATION) {
+                rest.0 = &rest.0[ALTERATION.len()..];
+            }
+            self.add_field(rest, grammar)?;
+        }
+        self.check_paths()?;
+        Ok(self)
+    }
+
+    /// Parses the arguments up to SCHEMA. The result has no fields yet.
+    fn parse_options(rest: &mut Arguments<'_>) -> Result<Definition, Error> {
         let mut definition = Definition {
             arguments: Vec::new(),
+            places: ArgumentPlaces::default(),
             key_type: KeyType::default(),
             prefixes: Vec::new(),
             filter: None,
@@ -85,12 +144,11 @@ impl Definition {
             idle_seconds_max: None,
             fields: Vec::new(),
         };
-        let mut rest = Arguments(arguments);
         while !rest.skip("SCHEMA") {
             // This option has no effect here, and Redis Stack refuses it.
             if rest.option("INDEXALL", Some)?.is_none() {
                 let start = rest.0;
-                definition.parse_option(&mut rest)?;
+                definition.parse_option(rest)?;
                 if !start[0].eq_ignore_ascii_case(b"TEMPORARY") {
                     definition.arguments.extend_from_slice(rest.taken_since(start));
                 }
@@ -101,35 +159,10 @@ impl Definition {
             definition.arguments.extend([b"TEMPORARY".to_vec(), seconds.to_string().into()]);
         }
         definition.arguments.push(b"SCHEMA".to_vec());
-        while let Some(identifier) = rest.next() {
-            definition.parse_field(identifier, &mut rest)?;
-        }
-        if definition.fields.is_empty() {
-            return Err(Error::NoFields);
-        }
         if definition.prefixes.is_empty() {
             definition.prefixes.push(Vec::new());
         }
-        definition.check_paths()?;
         Ok(definition)
-    }
-
-    /// Returns the definition after FT.ALTER. `fields` follow its word ADD.
-    pub fn with_fields(&self, fields: &[&[u8]]) -> Result<Definition, Error> {
-        // Parse the fields alone first. Otherwise a field with the name of an option would change the field before it.
-        let mut added = self.clone();
-        let arguments: Vec<Vec<u8>> = fields.iter().map(|argument| argument.to_vec()).collect();
-        let mut rest = Arguments(&arguments);
-        while let Some(identifier) = rest.next() {
-            added.parse_field(identifier, &mut rest)?;
-        }
-        let joined = Definition::parse([&self.arguments[..], &arguments].concat());
-        match (joined, fields.first()) {
-            (_, None) => Err(Error::NoFields),
-            (Ok(joined), _) if joined.fields == added.fields => Ok(joined),
-            (Err(error @ Error::InvalidPath(_)), _) => Err(error),
-            (_, Some(first)) => Err(Error::InvalidValue("the name of a field", (*first).into())),
-        }
     }
 
     fn parse_option(&mut self, rest: &mut Arguments<'_>) -> Result<(), Error> {
@@ -140,7 +173,7 @@ impl Definition {
         };
         let score = |text| parse_number(text).filter(|score| (0.0..=1.0).contains(score));
         let name = |text: &[u8]| Some(text.to_vec());
-        let seconds = |text| str::from_utf8(text).ok()?.parse::<i64>().ok().filter(|it| *it <= u32::MAX.into());
+        let seconds = |text| str::from_utf8(text).ok()?.parse::<i64>().ok().map(|it| it.min(IDLE_SECONDS_MAX));
         if let Some(key_type) = rest.option("ON", key_type)? {
             self.key_type = key_type;
         } else if let Some(prefixes) = rest.list("PREFIX")? {
@@ -178,12 +211,10 @@ impl Definition {
 
     fn parse_kind(&self, name: &[u8], rest: &mut Arguments<'_>) -> Result<FieldKind, Error> {
         match &rest.next().ok_or_else(|| Error::NoType(name.into()))?.to_ascii_uppercase()[..] {
-            b"TEXT" => match self.fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_))).count() {
-                TEXT_FIELDS_MAX => Err(Error::TooMany(TEXT_FIELDS_MAX, "TEXT fields")),
-                count => {
-                    Ok(FieldKind::Text(TextOptions { weight: 1.0, stems: true, has_sounds: false, bit: count as u8 }))
-                }
-            },
+            b"TEXT" => {
+                let count = self.fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_))).count();
+                Ok(FieldKind::Text(TextOptions { weight: 1.0, stems: true, has_sounds: false, bit: count as u8 }))
+            }
             b"TAG" => {
                 let separator = (self.key_type == KeyType::Hash).then_some(b',');
                 Ok(FieldKind::Tag(TagOptions { separator, is_case_sensitive: false }))
@@ -204,14 +235,11 @@ impl Definition {
         }
     }
 
-    fn parse_field(&mut self, identifier: &[u8], rest: &mut Arguments<'_>) -> Result<(), Error> {
+    /// Returns the next field, and its arguments in the order of Redis.
+    fn parse_field(&self, rest: &mut Arguments<'_>, grammar: Grammar) -> Result<(Field, Vec<Vec<u8>>), Error> {
         let start = rest.0;
+        let identifier = rest.next().ok_or(Error::NoFields)?;
         let name = rest.option("AS", Some)?.unwrap_or(identifier);
-        if self.fields.len() == FIELDS_MAX {
-            return Err(Error::TooMany(FIELDS_MAX, "fields"));
-        } else if self.find_field(name).is_some() {
-            return Err(Error::DuplicateField(name.into()));
-        }
         let mut field = Field {
             identifier: identifier.to_vec(),
             name: name.to_vec(),
@@ -224,16 +252,38 @@ impl Definition {
         };
         let mut parts = vec![rest.taken_since(start)];
         while let start = rest.0
-            && field.parse_option(rest)?
+            && field.parse_option(rest, grammar)?
         {
             parts.push(rest.taken_since(start));
         }
-        // Redis needs these options last, in this order.
-        let place =
-            |word: &[u8]| ["SORTABLE", "NOINDEX"].iter().position(|last| word.eq_ignore_ascii_case(last.as_bytes()));
+        let place = |word: &[u8]| LAST_OPTIONS.iter().position(|last| word.eq_ignore_ascii_case(last.as_bytes()));
         parts[1..].sort_by_key(|option| place(&option[0]));
-        self.arguments.push(identifier.to_vec());
-        self.arguments.extend(parts.concat());
+        Ok((field, parts.concat()))
+    }
+
+    /// Returns true if Redis takes `word` after the last field for one of its options.
+    fn continues_last_field(&self, word: &[u8]) -> bool {
+        let Some(start) = self.places.last_field else { return false };
+        let arguments = [&self.arguments[start..], &[word.to_vec()]].concat();
+        let mut rest = Arguments(&arguments);
+        self.parse_field(&mut rest, Grammar::Redis).is_err() || rest.0.is_empty()
+    }
+
+    fn add_field(&mut self, rest: &mut Arguments<'_>, grammar: Grammar) -> Result<(), Error> {
+        let (mut field, arguments) = self.parse_field(rest, grammar)?;
+        if self.fields.len() == FIELDS_MAX {
+            return Err(Error::TooMany(FIELDS_MAX, "fields"));
+        } else if matches!(&field.kind, FieldKind::Text(options) if usize::from(options.bit) == TEXT_FIELDS_MAX) {
+            return Err(Error::TooMany(TEXT_FIELDS_MAX, "TEXT fields"));
+        } else if self.find_field(&field.name).is_some() {
+            return Err(Error::DuplicateField(field.name[..].into()));
+        }
+        if self.continues_last_field(&field.identifier) {
+            self.places.alterations.push(self.arguments.len());
+            self.arguments.extend(ALTERATION.map(Vec::from));
+        }
+        self.places.last_field = Some(self.arguments.len());
+        self.arguments.extend(arguments);
         if field.indexes_missing && !field.is_indexed {
             return Err(Error::Conflict("NOINDEX", "INDEXMISSING"));
         }
@@ -259,7 +309,10 @@ impl Definition {
 
 impl Field {
     /// Returns false if the next argument is no option of this field.
-    fn parse_option(&mut self, rest: &mut Arguments<'_>) -> Result<bool, Error> {
+    fn parse_option(&mut self, rest: &mut Arguments<'_>, grammar: Grammar) -> Result<bool, Error> {
+        if grammar != Grammar::AnyOrder && (self.sorting != Sorting::None || !self.is_indexed) {
+            return Ok(self.parse_last_option(rest));
+        }
         match &mut self.kind {
             FieldKind::Text(options) => {
                 let is_matcher = |name: &[u8]| MATCHERS.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
@@ -293,19 +346,27 @@ impl Field {
             }
         }
         let has_terms = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
-        if rest.skip("SORTABLE") {
-            self.sorting = if rest.skip("UNF") { Sorting::Unchanged } else { Sorting::Normalized };
-        } else if rest.skip("NOINDEX") {
-            self.is_indexed = false;
-        } else if rest.skip("INDEXMISSING") {
+        if rest.skip("INDEXMISSING") {
             self.indexes_missing = true;
         } else if has_terms && rest.skip("INDEXEMPTY") {
             self.indexes_empty = true;
         } else if has_terms && rest.skip("WITHSUFFIXTRIE") {
             self.has_suffix_hint = true;
         } else {
-            return Ok(false);
+            return Ok(self.parse_last_option(rest));
         }
         Ok(true)
+    }
+
+    /// Returns false if the next argument is none of the [`LAST_OPTIONS`].
+    fn parse_last_option(&mut self, rest: &mut Arguments<'_>) -> bool {
+        if rest.skip("SORTABLE") {
+            self.sorting = if rest.skip("UNF") { Sorting::Unchanged } else { Sorting::Normalized };
+        } else if rest.skip("NOINDEX") {
+            self.is_indexed = false;
+        } else {
+            return false;
+        }
+        true
     }
 }
