@@ -162,6 +162,7 @@ impl PersistenceService {
                 ServiceState { saved_ms: started_ms, ..ServiceState::default() },
             ),
         };
+        engine.replication.unshared_writes.set_directory(directory);
         let progress_logger = LoadProgressLogger::start(engine);
         let log_path = LogDirectory::in_data_directory(directory).active_path();
         if !config.appendonly && offline_log::contains_log(&log_path).unwrap_or(false) {
@@ -234,6 +235,9 @@ impl PersistenceService {
             import::check_old_aof_files(&self.directory, config)?;
             self.engine.load_replicated_time(&*locked.storage);
             self.engine.resume_replication(&*locked.storage);
+            if !self.engine.is_replica() {
+                self.engine.keep_saved_writes();
+            }
         }
         *self.log.lock() = Some(log);
         Ok(())

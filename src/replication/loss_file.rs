@@ -2,7 +2,8 @@
 //!
 //! A server saves these writes before its sync changes any data. If the sync fails or the server is killed, the next
 //! attempt finds the same writes again, and perhaps later ones. An operator who repeats all files must get each write
-//! only once. So the server remembers its last file until a sync has succeeded.
+//! only once. So the server remembers its last file until a sync has succeeded. If the server keeps the writes after
+//! all, the file gets another name.
 
 use super::history::StreamPoint;
 use super::ids::ReplicationIds;
@@ -28,14 +29,33 @@ pub struct LossFile {
     pub writes: SavedWrites,
 }
 
+/// If the stream still has the commands before `end`, no sync has discarded them.
+fn has_stream_until(ids: &ReplicationIds, end: &StreamPoint) -> bool {
+    ids.end_of(end.id.as_bytes()) >= Some(end.offset)
+}
+
 impl LossFile {
+    /// Returns the name of the file with this Unix time.
+    pub fn name(seconds: u64) -> String {
+        format!("discarded-writes-{seconds}.aof")
+    }
+
+    /// Returns the name that the file gets if its writes are not discarded after all.
+    pub fn name_if_kept(&self) -> String {
+        format!("kept-writes-{}.aof", self.seconds)
+    }
+
+    /// Returns true if the server surely has all writes of this file. `ids` are those of the server now.
+    pub fn is_kept(&self, ids: &ReplicationIds) -> bool {
+        matches!(&self.writes, SavedWrites::FromBacklog { end, .. } if has_stream_until(ids, end))
+    }
+
     /// Returns true if a file with the writes `new` has all writes of this file that are discarded. `ids` are those of
     /// the server now.
     pub fn is_replaced_by(&self, new: &SavedWrites, ids: &ReplicationIds) -> bool {
         match (&self.writes, new) {
-            // If the stream still has the old commands, no sync has discarded them.
             (SavedWrites::FromBacklog { end, .. }, SavedWrites::FromBacklog { start, end: new_end }) => {
-                ids.end_of(end.id.as_bytes()) >= Some(end.offset) && (start + 1..=new_end.offset).contains(&end.offset)
+                has_stream_until(ids, end) && (start + 1..=new_end.offset).contains(&end.offset)
             }
             // The log can lack changes that an earlier file has.
             (old, new) => old == new,

@@ -2,7 +2,8 @@
 //! has the checks that use positions.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 use super::network::MachineId;
 use super::observation::Observation;
@@ -218,7 +219,8 @@ impl Checks {
 /// Removes the files of discarded writes. Returns the marks in all of them, as an operator would repeat them.
 fn take_discarded_writes(directory: &Path) -> Vec<WriteId> {
     let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
-    let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
+    let is_discarded = |path: &PathBuf| path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"discarded-"));
+    let mut files: Vec<_> = paths.filter(is_discarded).collect();
     files.sort();
     let bytes: Vec<u8> = files.iter().flat_map(|path| fs::read(path).expect("a file")).collect();
     files.iter().for_each(|path| fs::remove_file(path).expect("a file"));

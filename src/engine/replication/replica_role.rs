@@ -246,6 +246,7 @@ impl Engine {
         self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
         self.begin_unshared_writes();
+        self.keep_saved_writes();
         // The replicas reconnect and get the new id.
         self.disconnect_replicas();
     }
@@ -379,6 +380,7 @@ impl Engine {
         let Some(is_new_id) = is_new_id else { return false };
         // A partial sync proves that no writes were lost.
         self.end_unshared_writes();
+        self.keep_saved_writes();
         self.replication.rewind.lock().on_partial_sync();
         if let Some(id) = id.filter(|_| is_new_id) {
             tracing::info!("The primary has the new replication id {id} from offset {end}");

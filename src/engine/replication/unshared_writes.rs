@@ -3,14 +3,17 @@
 //! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
 //! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
 //! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded
-//! writes that are saved already, and `last-loss-file` names their file. One mutex guards the state.
+//! writes that are saved already, and `last-loss-file` names their file. One mutex guards this state.
 
 mod own_removals;
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 
 pub use self::own_removals::OwnRemovals;
-use crate::base::clock;
+use crate::base::{clock, directory};
 use crate::engine::Engine;
 use crate::log::storage::Storage;
 use crate::replication::history::{Loss, StreamPoint};
@@ -37,6 +40,10 @@ struct UnsharedState {
 pub struct UnsharedWrites {
     state: Mutex<UnsharedState>,
     pub own_removals: OwnRemovals,
+    /// The data directory, which has the files of discarded writes.
+    directory: OnceLock<PathBuf>,
+    /// Held while such a file is written. Its holder then calls [`Engine::keep_saved_writes`] if that is due.
+    pub saving: Mutex<()>,
 }
 
 fn read_text(storage: &dyn Storage, name: &str) -> Option<String> {
@@ -58,6 +65,10 @@ fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
 }
 
 impl UnsharedWrites {
+    pub fn set_directory(&self, directory: &Path) {
+        self.directory.get_or_init(|| directory.to_path_buf());
+    }
+
     /// See [`ReplicatedTime::unshared_since_ms`].
     pub fn since_ms(&self) -> Option<u64> {
         self.state.lock().time.unshared_since_ms()
@@ -155,6 +166,27 @@ impl Engine {
         if let Some(log) = self.effect_sink().filter(|_| reported.is_some() || last_file.is_some()) {
             log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(None).as_bytes());
             log.write_file(LOSS_FILE_NAME, loss_line(Loss::Nothing, &StreamPoint::default()).as_bytes());
+        }
+    }
+
+    /// Renames the last file of discarded writes if this server still has them. Call this when it is clear that no
+    /// sync will discard them: the server is a primary, or its primary has all its writes. The file is not removed,
+    /// because a later loss may lack these writes.
+    pub fn keep_saved_writes(&self) {
+        let unshared = &self.replication.unshared_writes;
+        let Some(_saving) = unshared.saving.try_lock() else { return };
+        if let Some((file, data)) = unshared.last_file().zip(unshared.directory.get())
+            && file.is_kept(&self.replication.ids.lock())
+        {
+            let (old, new) = (data.join(LossFile::name(file.seconds)), data.join(file.name_if_kept()));
+            match directory::rename(&old, &new) {
+                Ok(()) => {
+                    tracing::warn!("The writes are not discarded after all. Their file is now {}.", new.display())
+                }
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                Err(error) => tracing::warn!("Do not repeat {}, which cannot be renamed: {error}", old.display()),
+            }
+            self.forget_reported_loss();
         }
     }
 

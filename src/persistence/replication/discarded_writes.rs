@@ -79,7 +79,7 @@ struct DiscardedWrites<'a> {
 }
 
 fn path_of(directory: &Path, seconds: u64) -> PathBuf {
-    directory.join(format!("discarded-writes-{seconds}.aof"))
+    directory.join(LossFile::name(seconds))
 }
 
 /// Returns the current Unix time in seconds, or the next later one that no file has in its name. Creates an empty file
@@ -271,7 +271,7 @@ impl DiscardedWrites<'_> {
 /// reply to PSYNC.
 pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_offset: Option<u64>, primary_id: &str) {
     let (history, unshared) = (engine.stream_history(), &engine.replication.unshared_writes);
-    let since_ms = unshared.since_ms();
+    let (saving, since_ms) = (unshared.saving.lock(), unshared.since_ms());
     // A server that has never had a stream or a key has nothing to lose.
     let was_primary = since_ms.is_some() && (history.end.offset > 0 || import::key_count(engine) > 0);
     let loss = history.loss(shared_offset, primary_id, was_primary);
@@ -306,6 +306,11 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
     if loss != Loss::Nothing {
         engine.note_reported_loss(loss, &history.end);
         engine.end_unshared_writes();
+    }
+    drop(saving);
+    // A promotion can come while the file is written.
+    if loss == Loss::Nothing || !engine.is_replica() {
+        engine.keep_saved_writes();
     }
 }
 
