@@ -92,6 +92,13 @@ impl Bitmap {
         self.0.iter_mut().zip(&other.0).for_each(|(word, other)| *word &= other);
     }
 
+    /// The bitmap must be large enough.
+    #[inline]
+    pub fn extend(&mut self, documents: impl Iterator<Item = u32>) {
+        let words = &mut self.0[..];
+        documents.for_each(|document| words[document as usize / 64] |= 1 << (document % 64));
+    }
+
     pub fn unite(&mut self, other: &Bitmap) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
         self.0.iter_mut().zip(&other.0).for_each(|(word, other)| *word |= other);

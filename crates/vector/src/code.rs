@@ -132,9 +132,7 @@ impl Codec {
     pub fn distance(&self, one: &[u8], other: &[u8]) -> f32 {
         let (one, other) = (CodeParts::of(one), CodeParts::of(other));
         let dot = match self.coding {
-            Coding::Bytes => {
-                self.kernel.code_dot(one.body, other.body) as f32 * ((one.range / BYTE_MAX) * (other.range / BYTE_MAX))
-            }
+            Coding::Bytes => scaled(self.kernel.code_dot(one.body, other.body) as f32, one, other),
             Coding::Floats if self.metric == Metric::Euclidean => {
                 return at_most(
                     self.kernel.square_distance(NumberType::Float32, one.body, other.body) as f32,
@@ -144,6 +142,26 @@ impl Codec {
             Coding::Floats => self.kernel.dot(NumberType::Float32, one.body, other.body) as f32,
             Coding::Bits => return self.kernel.hamming(one.body, other.body) as f32 * 2.0 / self.dimension as f32,
         };
+        self.distance_for(dot, one, other)
+    }
+
+    /// Sets `out` to the [`Codec::distance`] of each of the codes, which follow each other.
+    pub fn distances(&self, query: &[u8], codes: &[u8], out: &mut Vec<f32>) {
+        let each = codes.chunks_exact(query.len());
+        out.resize(each.len(), 0.0);
+        if self.coding == Coding::Bytes {
+            let query = CodeParts::of(query);
+            self.kernel.code_dots(query.body, codes, out);
+            for (out, code) in out.iter_mut().zip(each.map(CodeParts::of)) {
+                *out = self.distance_for(scaled(*out, query, code), query, code);
+            }
+        } else {
+            out.iter_mut().zip(each).for_each(|(out, code)| *out = self.distance(query, code));
+        }
+    }
+
+    #[inline(always)]
+    fn distance_for(&self, dot: f32, one: CodeParts<'_>, other: CodeParts<'_>) -> f32 {
         match self.metric {
             Metric::Cosine => at_most(1.0 - dot, 2.0).max(0.0),
             Metric::InnerProduct => at_most(1.0 - dot, f32::MAX),
@@ -152,6 +170,12 @@ impl Codec {
             }
         }
     }
+}
+
+/// Turns the dot product of two bodies with bytes into that of their numbers.
+#[inline(always)]
+fn scaled(dot: f32, one: CodeParts<'_>, other: CodeParts<'_>) -> f32 {
+    dot * ((one.range / BYTE_MAX) * (other.range / BYTE_MAX))
 }
 
 /// Returns `limit` for NaN.

@@ -56,7 +56,11 @@ impl<E: Clone + Default> Pages<E> {
 
     /// Returns all rows, also the unused ones.
     pub fn iter(&self) -> impl Iterator<Item = &[E]> {
-        self.groups.iter().flat_map(|group| group.iter()).flat_map(|page| page.chunks_exact(self.width))
+        self.pages().flat_map(|page| page.chunks_exact(self.width))
+    }
+
+    pub fn pages(&self) -> impl Iterator<Item = &[E]> {
+        self.groups.iter().flat_map(|group| group.iter()).map(|page| &page[..])
     }
 
     pub fn memory_bytes(&self) -> usize {

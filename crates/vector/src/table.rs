@@ -93,6 +93,28 @@ impl<T: Clone + Default> Table<T> {
         self.payloads.fit(len as usize);
     }
 
+    /// Calls `visit` with each code, its payload, and its distance from the query.
+    #[inline(always)]
+    pub fn visit_distances(
+        &self,
+        query: &[u8],
+        must_stop: MustStop<'_>,
+        mut visit: impl FnMut(&[u8], &T, f32),
+    ) -> Result<(), Stopped> {
+        let (code_bytes, mut left) = (self.codec.code_bytes(), self.len());
+        let (mut payloads, mut distances) = (self.payloads.pages().flatten(), Vec::new());
+        for page in self.codes.pages() {
+            Stopped::check(must_stop)?;
+            let codes = &page[..page.len().min(left * code_bytes)];
+            self.codec.distances(query, codes, &mut distances);
+            left -= distances.len();
+            for ((code, distance), payload) in codes.chunks_exact(code_bytes).zip(&distances).zip(&mut payloads) {
+                visit(code, payload, *distance);
+            }
+        }
+        Ok(())
+    }
+
     /// Compares the query with each code that passes the filter. Returns the `count` nearest nodes, in their order.
     pub fn scan(
         &self,

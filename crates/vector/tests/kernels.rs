@@ -45,6 +45,9 @@ fn sums_of_codes_are_exact() {
         let bits = one.iter().zip(&other).map(|(x, y)| (x ^ y).count_ones()).sum();
         for kernel in Kernel::supported() {
             let found = (kernel.code_dot(&one, &other), kernel.hamming(&one, &other));
+            let mut dots = [f32::NAN; 2];
+            kernel.code_dots(&one, &[&[1, 2][..], &other, &[3, 4], &one].concat(), &mut dots);
+            assert_eq!(dots, [found.0 as f32, kernel.code_dot(&one, &one) as f32]);
             assert_eq!(found, (pairs.iter().map(|(x, y)| x * y).sum(), bits), "{} {length}", kernel.name());
         }
     }

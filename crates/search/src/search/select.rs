@@ -180,12 +180,9 @@ impl<'c, 's> Selector<'c, 's> {
         }
         let mut found = SetBuilder::new(count, self.size());
         if test.is_none() {
-            numbers.documents(ranks).for_each(|document| found.insert(document));
+            found.extend(numbers.documents(ranks));
         } else {
-            ranks
-                .filter(|rank| passes(*rank))
-                .flat_map(|rank| numbers.documents(rank..rank + 1))
-                .for_each(|document| found.insert(document));
+            found.extend(ranks.filter(|rank| passes(*rank)).flat_map(|rank| numbers.documents(rank..rank + 1)));
         }
         found.finish().intersect(within)
     }

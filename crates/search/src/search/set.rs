@@ -38,6 +38,14 @@ impl SetBuilder {
         }
     }
 
+    #[inline]
+    pub fn extend(&mut self, added: impl Iterator<Item = u32>) {
+        match &mut self.0 {
+            Set::Sparse(documents) => documents.extend(added),
+            Set::Dense(bitmap) => bitmap.extend(added),
+        }
+    }
+
     pub fn unite(&mut self, other: &Set) {
         match (&mut self.0, other) {
             (Set::Dense(bitmap), Set::Dense(other)) => bitmap.unite(other),

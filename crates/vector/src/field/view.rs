@@ -155,17 +155,10 @@ impl FieldQuery<'_> {
 }
 
 fn scan(table: &Table<Owner>, query: FieldQuery<'_>, list: &mut Shortlist) -> Result<(), Stopped> {
-    let (probe, mut left) = (query.probe, table.codes_per_check());
-    table.iter().try_for_each(|(code, owner)| {
-        let candidate = probe.candidate(table.codec.distance(&probe.code, code), code, owner, 1.0);
+    table.visit_distances(&query.probe.code, query.must_stop, |code, owner, distance| {
+        let candidate = query.probe.candidate(distance, code, owner, 1.0);
         if candidate.low <= list.limit && query.accepts(owner) {
             list.offer(candidate);
         }
-        left -= 1;
-        if left > 0 {
-            return Ok(());
-        }
-        left = table.codes_per_check();
-        Stopped::check(query.must_stop)
     })
 }

@@ -25,6 +25,8 @@ pub struct Kernel {
     /// For each of [`NumberType::ALL`], the dot product and the square of the distance.
     sums: [[Sum<f64>; 2]; NumberType::ALL.len()],
     code_dot: Sum<i32>,
+    /// Has the condition of a [`Sum`].
+    code_dots: unsafe fn(&[u8], &[u8], &mut [f32]),
     hamming: Sum<u32>,
 }
 
@@ -66,6 +68,13 @@ impl Kernel {
         call(self.code_dot, one, other)
     }
 
+    /// Divides `rows` into one row for each place of `out`. Stores the [`Kernel::code_dot`] of the query and the end of
+    /// each row.
+    pub fn code_dots(&self, query: &[u8], rows: &[u8], out: &mut [f32]) {
+        // SAFETY: as in `call`.
+        unsafe { (self.code_dots)(query, rows, out) }
+    }
+
     /// Returns the number of different bits.
     #[inline]
     pub fn hamming(&self, one: &[u8], other: &[u8]) -> u32 {
@@ -102,6 +111,39 @@ pub(crate) fn prefetch<E>(memory: &[E]) {
         line = line.wrapping_add(LINE_BYTES);
     }
 }
+
+/// The body of [`Kernel::code_dots`].
+#[inline(always)]
+fn each_row(query: &[u8], rows: &[u8], out: &mut [f32], code_dot: impl Fn(&[u8], &[u8]) -> i32) {
+    /// Without a request this far ahead, the processor waits at the start of each memory page.
+    const AHEAD_BYTES: usize = 2 << 10;
+    let Some(row_bytes) = rows.len().checked_div(out.len()) else { return };
+    for (number, (row, out)) in rows.chunks_exact(row_bytes).zip(out).enumerate() {
+        rows.get(number * row_bytes + AHEAD_BYTES..)
+            .and_then(|later| later.get(..row_bytes))
+            .inspect(|it| prefetch(it));
+        *out = code_dot(query, &row[row_bytes - query.len()..]) as f32;
+    }
+}
+
+/// Defines the functions for [`Kernel::code_dot`] and [`Kernel::code_dots`]. Each gets its own copy of the closure,
+/// because the compiler would not inline a shared one.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+macro_rules! code_sums {
+    ($features:literal, $single:ident, $many:ident, $code_dot:expr) => {
+        #[target_feature(enable = $features)]
+        fn $single(one: &[u8], other: &[u8]) -> i32 {
+            ($code_dot)(one, other)
+        }
+
+        #[target_feature(enable = $features)]
+        fn $many(query: &[u8], rows: &[u8], out: &mut [f32]) {
+            $crate::kernels::each_row(query, rows, out, $code_dot);
+        }
+    };
+}
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+use code_sums;
 
 /// Adds up blocks of `BYTES` bytes with `step`. Keeps four sums, so that the processor can work on several at once.
 /// Zero bytes fill the last block.

@@ -2,9 +2,9 @@
 
 use std::arch::aarch64::*;
 
-use super::{Kernel, all_sums, float_sums, fold, plain};
+use super::{Kernel, all_sums, code_sums, float_sums, fold, plain};
 
-static KERNEL: Kernel = Kernel { name: "neon", sums: all_sums!(), code_dot, hamming };
+static KERNEL: Kernel = Kernel { name: "neon", sums: all_sums!(), code_dot, code_dots, hamming };
 
 pub(super) fn supported() -> impl Iterator<Item = &'static Kernel> {
     std::arch::is_aarch64_feature_detected!("neon").then_some(&KERNEL).into_iter()
@@ -35,15 +35,14 @@ fn load_128(bytes: &[u8; 16]) -> int8x16_t {
     unsafe { std::mem::transmute(*bytes) }
 }
 
-#[target_feature(enable = "neon")]
-fn code_dot(one: &[u8], other: &[u8]) -> i32 {
+code_sums!("neon", code_dot, code_dots, |one: &[u8], other: &[u8]| {
     // Without the byte -128, the sum of two products fits into 16 bits.
     let step = |sum, x: &_, y: &_| {
         let (x, y) = (load_128(x), load_128(y));
         vpadalq_s16(sum, vmlal_high_s8(vmull_s8(vget_low_s8(x), vget_low_s8(y)), x, y))
     };
     vaddvq_s32(fold((one, other), vdupq_n_s32(0), step, |x, y| vaddq_s32(x, y)))
-}
+});
 
 #[target_feature(enable = "neon")]
 fn hamming(one: &[u8], other: &[u8]) -> u32 {

@@ -3,7 +3,7 @@
 use super::{Kernel, all_sums, fold};
 use crate::number_type::NumberType;
 
-pub(super) static KERNEL: Kernel = Kernel { name: "plain", sums: all_sums!(), code_dot, hamming };
+pub(super) static KERNEL: Kernel = Kernel { name: "plain", sums: all_sums!(), code_dot, code_dots, hamming };
 
 macro_rules! sums {
     ($($name:ident: $variant:ident,)*) => {$(
@@ -27,4 +27,8 @@ fn code_dot(one: &[u8], other: &[u8]) -> i32 {
 pub(super) fn hamming(one: &[u8], other: &[u8]) -> u32 {
     let step = |sum, x: &_, y: &_| sum + (u64::from_le_bytes(*x) ^ u64::from_le_bytes(*y)).count_ones();
     fold((one, other), 0, step, |x, y| x + y)
+}
+
+fn code_dots(query: &[u8], rows: &[u8], out: &mut [f32]) {
+    super::each_row(query, rows, out, code_dot);
 }

@@ -48,9 +48,9 @@ fn load_512(bytes: &[u8; 64]) -> __m512i {
 
 mod avx2 {
     use super::*;
-    use crate::kernels::{all_sums, float_sums, fold};
+    use crate::kernels::{all_sums, code_sums, float_sums, fold};
 
-    pub(super) static KERNEL: Kernel = Kernel { name: "avx2", sums: all_sums!(), code_dot, hamming };
+    pub(super) static KERNEL: Kernel = Kernel { name: "avx2", sums: all_sums!(), code_dot, code_dots, hamming };
 
     float_sums! {
         "avx2,fma,f16c", _mm256_setzero_ps(), _mm256_add_ps, _mm256_sub_ps, _mm256_fmadd_ps, total_32;
@@ -81,8 +81,7 @@ mod avx2 {
         _mm_cvtsd_f64(_mm_add_sd(sums, _mm_unpackhi_pd(sums, sums)))
     }
 
-    #[target_feature(enable = "avx2")]
-    fn code_dot(one: &[u8], other: &[u8]) -> i32 {
+    code_sums!("avx2", code_dot, code_dots, |one: &[u8], other: &[u8]| {
         // The instruction multiplies unsigned bytes by signed bytes. So the second factor gets both signs.
         let step = |sum, x: &_, y: &_| {
             let (x, y) = (load_256(x), load_256(y));
@@ -93,15 +92,16 @@ mod avx2 {
         let sums = _mm_add_epi32(_mm256_castsi256_si128(sums), _mm256_extracti128_si256::<1>(sums));
         let sums = _mm_add_epi32(sums, _mm_unpackhi_epi64(sums, sums));
         _mm_cvtsi128_si32(_mm_add_epi32(sums, _mm_shuffle_epi32::<1>(sums)))
-    }
+    });
 }
 
 mod avx512 {
     use super::*;
-    use crate::kernels::{all_sums, float_sums, fold};
+    use crate::kernels::{all_sums, code_sums, float_sums, fold};
 
-    pub(super) static KERNEL: Kernel = Kernel { name: "avx512", sums: all_sums!(), code_dot, hamming };
-    pub(super) static VNNI_KERNEL: Kernel = Kernel { name: "avx512-vnni", code_dot: vnni_code_dot, ..KERNEL };
+    pub(super) static KERNEL: Kernel = Kernel { name: "avx512", sums: all_sums!(), code_dot, code_dots, hamming };
+    pub(super) static VNNI_KERNEL: Kernel =
+        Kernel { name: "avx512-vnni", code_dot: vnni_code_dot, code_dots: vnni_code_dots, ..KERNEL };
 
     float_sums! {
         "avx512f", _mm512_setzero_ps(), _mm512_add_ps, _mm512_sub_ps, _mm512_fmadd_ps, _mm512_reduce_add_ps;
@@ -125,21 +125,19 @@ mod avx512 {
         (_mm512_abs_epi8(x), _mm512_mask_sub_epi8(y, _mm512_movepi8_mask(x), _mm512_setzero_si512(), y))
     }
 
-    #[target_feature(enable = "avx512bw")]
-    fn code_dot(one: &[u8], other: &[u8]) -> i32 {
+    code_sums!("avx512bw", code_dot, code_dots, |one: &[u8], other: &[u8]| {
         let step = |sum, x: &_, y: &_| {
             let (x, y) = factors(x, y);
             _mm512_add_epi32(sum, _mm512_madd_epi16(_mm512_maddubs_epi16(x, y), _mm512_set1_epi16(1)))
         };
         _mm512_reduce_add_epi32(fold((one, other), _mm512_setzero_si512(), step, |x, y| _mm512_add_epi32(x, y)))
-    }
+    });
 
-    #[target_feature(enable = "avx512bw,avx512vnni")]
-    fn vnni_code_dot(one: &[u8], other: &[u8]) -> i32 {
+    code_sums!("avx512bw,avx512vnni", vnni_code_dot, vnni_code_dots, |one: &[u8], other: &[u8]| {
         let step = |sum, x: &_, y: &_| {
             let (x, y) = factors(x, y);
             _mm512_dpbusd_epi32(sum, x, y)
         };
         _mm512_reduce_add_epi32(fold((one, other), _mm512_setzero_si512(), step, |x, y| _mm512_add_epi32(x, y)))
-    }
+    });
 }
