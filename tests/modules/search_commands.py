@@ -25,7 +25,6 @@ FT.CREATE m PREFIX 1 d: SCHEMA t TEXT WEIGHT 2 body TEXT n NUMERIC
 FT.CREATE w PREFIX 1 w: SCHEMA t TEXT SORTABLE weight NUMERIC g TAG
 FT.ALTER w SCHEMA ADD separator TEXT
 FT.ALTER w SCHEMA ADD noindex TAG
-HSET w:1 t box weight 5 g a separator dash noindex yes
 FT.CREATE o PREFIX 1 o: TEMPORARY 3600 PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en f GEOSHAPE FLAT s GEOSHAPE
 FT.CREATE z PREFIX 1 z: LANGUAGE chinese SCHEMA t TEXT
 FT.CREATE v PREFIX 1 v: SCHEMA t TEXT n NUMERIC f VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC IP INDEXMISSING \
@@ -43,6 +42,7 @@ FT.DICTDEL extra gone
 HSET d:1 t 'Hello World' other x n 1.50 g A;b p pay sc 0.25 l 1,2 body 'running dogs'
 HSET d:2 t 'hello red' n 7 g B u zed
 HSET e:3 t Zed n -3
+HSET w:1 t box weight 5 g a separator dash noindex yes
 JSON.SET j1 $ '{"n":1.5,"t":["a","b"],"s":"Häuser","o":{"x":true},"b":true,"z":null}'
 JSON.SET j2 $ '{"n":2,"t":["b"],"s":"Boot"}'
 JSON.SET j3 $ '{"n":0}'
