@@ -2,8 +2,8 @@
 //!
 //! A server saves these writes before its sync changes any data. If the sync fails or the server is killed, the next
 //! attempt finds the same writes again, and perhaps later ones. An operator who repeats all files must get each write
-//! only once. So the server remembers its last file until a sync has succeeded. If the server keeps the writes after
-//! all, the file gets another name.
+//! only once. So the server remembers its last file until a sync has succeeded. While the server keeps the writes as a
+//! primary, the file has another name. The server then remembers it until another server has these writes.
 
 use super::history::StreamPoint;
 use super::ids::ReplicationIds;
@@ -45,9 +45,11 @@ impl LossFile {
         format!("kept-writes-{}.aof", self.seconds)
     }
 
-    /// Returns true if the server surely has all writes of this file. `ids` are those of the server now.
-    pub fn is_kept(&self, ids: &ReplicationIds) -> bool {
-        matches!(&self.writes, SavedWrites::FromBacklog { end, .. } if has_stream_until(ids, end))
+    /// Returns true if the stream of the server surely has all writes of this file before `offset`. `ids` are those of
+    /// the server now.
+    pub fn is_kept_before(&self, offset: u64, ids: &ReplicationIds) -> bool {
+        let SavedWrites::FromBacklog { end, .. } = &self.writes else { return false };
+        end.offset <= offset && has_stream_until(ids, end)
     }
 
     /// Returns true if a file with the writes `new` has all writes of this file that are discarded. `ids` are those of

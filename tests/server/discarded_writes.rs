@@ -174,3 +174,25 @@ fn nothing_is_reported_if_the_new_primary_has_everything() {
     }
     assert_eq!(new.client().info("stats", "sync_full"), "2");
 }
+
+/// The first sync is too slow to end. The second one is with a server that has no replication id in common.
+#[test]
+fn the_name_of_the_file_tells_if_its_writes_are_lost() {
+    for is_promoted in [false, true] {
+        let [old, successor, stranger] = [(); 3].map(|()| Server::start_with(OPTIONS));
+        replace(&old, &successor);
+        // A flush prevents a rewind.
+        let lost = "SELECT 3\nFLUSHDB\nSET lost 1";
+        check(&mut old.client(), lost);
+        check(&mut successor.client(), "CONFIG SET rdb-key-save-delay 10000000");
+        check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", successor.port()));
+        wait_until("the writes are saved", || old.log().contains(WARNING));
+        if is_promoted {
+            check(&mut old.client(), "REPLICAOF NO ONE\nSELECT 3\nGET lost => \"1\"");
+            wait_until("the file is renamed", || discarded_files(&old).is_empty());
+        }
+        follow(&old, &stranger);
+        let texts: Vec<_> = discarded_files(&old).iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+        assert!(texts.contains(&encode_lines(lost)), "{texts:?}\n{}", old.log());
+    }
+}

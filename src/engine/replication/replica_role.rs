@@ -380,7 +380,7 @@ impl Engine {
         let Some(is_new_id) = is_new_id else { return false };
         // A partial sync proves that no writes were lost.
         self.end_unshared_writes();
-        self.keep_saved_writes();
+        self.name_saved_writes(Some(end));
         self.replication.rewind.lock().on_partial_sync();
         if let Some(id) = id.filter(|_| is_new_id) {
             tracing::info!("The primary has the new replication id {id} from offset {end}");

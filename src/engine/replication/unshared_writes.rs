@@ -36,6 +36,13 @@ struct UnsharedState {
     last_file: Option<LossFile>,
 }
 
+/// What becomes of the writes in a file.
+#[derive(Clone, Copy)]
+enum Fate {
+    Kept,
+    Discarded,
+}
+
 #[derive(Default)]
 pub struct UnsharedWrites {
     state: Mutex<UnsharedState>,
@@ -67,6 +74,22 @@ fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
 impl UnsharedWrites {
     pub fn set_directory(&self, directory: &Path) {
         self.directory.get_or_init(|| directory.to_path_buf());
+    }
+
+    fn rename_file(&self, file: &LossFile, fate: Fate) {
+        let Some(data) = self.directory.get() else { return };
+        let (discarded, kept) = (data.join(LossFile::name(file.seconds)), data.join(file.name_if_kept()));
+        let (old, new, news) = match fate {
+            Fate::Kept => (discarded, kept, "are not discarded after all"),
+            Fate::Discarded => (kept, discarded, "may be discarded by this sync"),
+        };
+        let (outcome, old, new) = (directory::rename(&old, &new), old.display(), new.display());
+        match outcome {
+            Ok(()) => tracing::warn!("The writes in {old} {news}. The file is now {new}."),
+            // The file has this name already, or an operator has removed it.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!("The writes in {old} {news}. The file cannot be renamed: {error}"),
+        }
     }
 
     /// See [`ReplicatedTime::unshared_since_ms`].
@@ -109,6 +132,9 @@ impl Engine {
         let replicas = self.replication.replicas.all();
         if let Some(offset) = replicas.iter().filter_map(|replica| replica.progress().acked_offset()).min() {
             self.replication.unshared_writes.own_removals.forget_before(offset);
+            if !self.is_replica() && self.last_file_if_kept_before(offset).is_some() {
+                self.name_saved_writes(Some(offset));
+            }
         }
         let (stream, now_ms) = (&self.feeds.replication_stream, clock::unix_ms());
         let mut state = self.replication.unshared_writes.state.lock();
@@ -155,7 +181,7 @@ impl Engine {
         if let Some(log) = self.effect_sink() {
             log.write_file(LOSS_FILE_NAME, line.as_bytes());
         }
-        self.replication.unshared_writes.state.lock().reported = Some(line);
+        self.replication.unshared_writes.state.lock().reported = (loss != Loss::Nothing).then_some(line);
     }
 
     /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
@@ -169,25 +195,33 @@ impl Engine {
         }
     }
 
-    /// Renames the last file of discarded writes if this server still has them. Call this when it is clear that no
-    /// sync will discard them: the server is a primary, or its primary has all its writes. The file is not removed,
-    /// because a later loss may lack these writes.
+    /// Renames the last file of discarded writes if this primary still has them.
     pub fn keep_saved_writes(&self) {
         let unshared = &self.replication.unshared_writes;
-        let Some(_saving) = unshared.saving.try_lock() else { return };
-        if let Some((file, data)) = unshared.last_file().zip(unshared.directory.get())
-            && file.is_kept(&self.replication.ids.lock())
+        if let Some(_saving) = unshared.saving.try_lock()
+            && let Some(file) = self.last_file_if_kept_before(u64::MAX)
         {
-            let (old, new) = (data.join(LossFile::name(file.seconds)), data.join(file.name_if_kept()));
-            match directory::rename(&old, &new) {
-                Ok(()) => {
-                    tracing::warn!("The writes are not discarded after all. Their file is now {}.", new.display())
-                }
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => tracing::warn!("Do not repeat {}, which cannot be renamed: {error}", old.display()),
-            }
-            self.forget_reported_loss();
+            unshared.rename_file(&file, Fate::Kept);
+            // An operator can remove the file now. So the next sync must save the same loss again.
+            self.note_reported_loss(Loss::Nothing, &StreamPoint::default());
         }
+    }
+
+    /// Gives the last file of discarded writes its right name for a sync. `shared_offset` is the offset up to which the
+    /// primary has the stream of this server, if that is known.
+    pub fn name_saved_writes(&self, shared_offset: Option<u64>) {
+        let unshared = &self.replication.unshared_writes;
+        if let Some(file) = shared_offset.and_then(|offset| self.last_file_if_kept_before(offset)) {
+            unshared.rename_file(&file, Fate::Kept);
+            self.forget_reported_loss();
+        } else if let Some(file) = unshared.last_file() {
+            unshared.rename_file(&file, Fate::Discarded);
+        }
+    }
+
+    fn last_file_if_kept_before(&self, offset: u64) -> Option<LossFile> {
+        let file = self.replication.unshared_writes.last_file();
+        file.filter(|file| file.is_kept_before(offset, &self.replication.ids.lock()))
     }
 
     /// Writes the time to a new log, which must be attached.

@@ -272,6 +272,7 @@ impl DiscardedWrites<'_> {
 pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_offset: Option<u64>, primary_id: &str) {
     let (history, unshared) = (engine.stream_history(), &engine.replication.unshared_writes);
     let (saving, since_ms) = (unshared.saving.lock(), unshared.since_ms());
+    engine.name_saved_writes(shared_offset);
     // A server that has never had a stream or a key has nothing to lose.
     let was_primary = since_ms.is_some() && (history.end.offset > 0 || import::key_count(engine) > 0);
     let loss = history.loss(shared_offset, primary_id, was_primary);
@@ -309,7 +310,7 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
     }
     drop(saving);
     // A promotion can come while the file is written.
-    if loss == Loss::Nothing || !engine.is_replica() {
+    if !engine.is_replica() {
         engine.keep_saved_writes();
     }
 }
