@@ -27,9 +27,9 @@ FT.ALTER w SCHEMA ADD separator TEXT
 FT.ALTER w SCHEMA ADD noindex TAG
 FT.CREATE o PREFIX 1 o: TEMPORARY 3600 PAYLOAD_FIELD p SCHEMA t TEXT PHONETIC dm:en f GEOSHAPE FLAT s GEOSHAPE
 FT.CREATE z PREFIX 1 z: LANGUAGE chinese SCHEMA t TEXT
-FT.CREATE v PREFIX 1 v: SCHEMA t TEXT n NUMERIC f VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC IP INDEXMISSING \
+FT.CREATE v PREFIX 1 v: SCHEMA t TEXT n NUMERIC c TAG f VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC IP INDEXMISSING \
   g VECTOR HNSW 12 TYPE BFLOAT16 DIM 2 DISTANCE_METRIC L2 M 7 EF_CONSTRUCTION 50 EF_RUNTIME 30
-HSET v:1 t 'red shoe' n 1 f '\x01<\x01<' g '\x01@\x01@'
+HSET v:1 c a t 'red shoe' n 1 f '\x01<\x01<' g '\x01@\x01@'
 HSET v:2 t 'red red hat' n 2 f '\x01@\x01<' g '\x01A\x01@'
 HSET v:3 t blue n 3 g '\x01A\x01A'
 FT.ALIASADD a j
@@ -165,7 +165,9 @@ def hybrid_replies(start):
     """The order of the fields in a row is not defined."""
     with start() as server:
         fill(server.client)
-        lines = [f"v SEARCH red {options} PARAMS 2 v '\x01A\x01A'" for options in HYBRIDS.strip().splitlines()]
+        searches = [f"red {options}" for options in HYBRIDS.strip().splitlines()]
+        searches += [f"'{text}' YIELD_SCORE_AS text VSIM @g $v" for text in ("red @c:{a}", "red ~@c:{a}")]
+        lines = [f"v SEARCH {search} PARAMS 2 v '\x01A\x01A'" for search in searches]
         found = [server.client.raw("FT.HYBRID", *shlex.split(line)).partition(b"+execution_time")[0] for line in lines]
         return [[sorted(row.split()) for row in reply.split(b"\n*")] for reply in found]
 

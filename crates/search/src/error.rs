@@ -29,6 +29,8 @@ pub enum DefinitionError {
     UnknownArgument(Excerpt),
     MissingValue(&'static str),
     InvalidValue(&'static str, Excerpt),
+    /// An option, and its highest value.
+    OutOfRange(&'static str, usize),
     NoType(Excerpt),
     InvalidType(Excerpt),
     DuplicateField(Excerpt),
@@ -50,6 +52,7 @@ impl fmt::Display for DefinitionError {
             DefinitionError::NoFields => write!(out, "Fields arguments are missing"),
             DefinitionError::UnknownArgument(word) => write!(out, "Unknown argument `{word}`"),
             DefinitionError::MissingValue(option) => write!(out, "{option} requires an argument"),
+            DefinitionError::OutOfRange(option, max) => write!(out, "{option} must be an integer from 1 to {max}"),
             DefinitionError::InvalidValue(option, value) => write!(out, "Invalid value `{value}` for {option}"),
             DefinitionError::NoType(name) => write!(out, "Field `{name}` does not have a type"),
             DefinitionError::InvalidType(name) => write!(out, "Invalid field type for field `{name}`"),
@@ -181,6 +184,7 @@ impl fmt::Display for QueryError {
             QueryError::Syntax { offset, near, expected } => {
                 write!(out, "Syntax error at offset {offset} near {near}: expected {expected}")?;
                 match near.0.chars().next().filter(char::is_ascii_punctuation) {
+                    Some(_) if near.0.starts_with("=>") => out.write_str(". KNN comes last, and needs DIALECT 2"),
                     Some(sign) => write!(out, ". To search for {sign}, write \\{sign}"),
                     None => Ok(()),
                 }

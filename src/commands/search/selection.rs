@@ -215,6 +215,9 @@ impl<'a> Selection<'a> {
         let mut query =
             self.all_of([self.text].into_iter().chain(self.filters.iter().map(Vec::as_slice)), definition)?;
         (query.payload, query.lists_terms) = (self.payload.to_vec(), self.lists_terms);
+        if self.vector_part.is_some() {
+            query.remove_scores_of_tags();
+        }
         Ok(query)
     }
 

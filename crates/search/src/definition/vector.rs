@@ -71,6 +71,11 @@ impl Pairs<'_> {
         last.map(|[_, value]| parse(value).ok_or_else(|| Error::InvalidValue(option, value[..].into()))).transpose()
     }
 
+    fn take_count(&mut self, option: &'static str, max: usize) -> Result<Option<usize>, Error> {
+        let count = self.take(option, |text| parse_count(text).filter(|count| (1..=max).contains(count)));
+        count.map_err(|_| Error::OutOfRange(option, max))
+    }
+
     fn require<T>(&mut self, option: &'static str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, Error> {
         self.take(option, parse)?.ok_or(Error::MissingOption(option))
     }
@@ -89,11 +94,10 @@ impl VectorOptions {
         let algorithm = all[known.ok_or_else(|| Error::InvalidValue("the algorithm of VECTOR", algorithm.into()))?];
         let (pairs, []) = pairs.as_chunks() else { return Err(Error::MissingValue("Each option of VECTOR")) };
         let mut pairs = Pairs(pairs.iter().collect());
-        let up_to = |max| move |text: &[u8]| parse_count(text).filter(|it| (1..=max).contains(it));
         let mut options = VectorOptions {
             algorithm,
             numbers: NumberType::ALL[pairs.require("TYPE", |name| position(&VectorOptions::TYPE_NAMES, name))?],
-            dimension: pairs.require("DIM", up_to(DIMENSION_MAX))?,
+            dimension: pairs.take_count("DIM", DIMENSION_MAX)?.ok_or(Error::MissingOption("DIM"))?,
             metric: Metric::ALL
                 [pairs.require("DISTANCE_METRIC", |name| position(&VectorOptions::METRIC_NAMES, name))?],
             degree: if algorithm == Algorithm::Vamana { 32 } else { 16 },
@@ -104,7 +108,7 @@ impl VectorOptions {
         if let Some(names) = algorithm.graph_options() {
             let values = [&mut options.degree, &mut options.ef_construction, &mut options.ef_runtime];
             for ((name, value), max) in names.into_iter().zip(values).zip([M_MAX, EF_MAX, EF_MAX]) {
-                *value = pairs.take(name, up_to(max))?.unwrap_or(*value);
+                *value = pairs.take_count(name, max)?.unwrap_or(*value);
             }
             let epsilon = pairs.take("EPSILON", |text| parse_number(text).filter(|number| *number > 0.0))?;
             options.epsilon = epsilon.unwrap_or(options.epsilon);

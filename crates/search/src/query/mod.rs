@@ -109,6 +109,11 @@ impl Query {
         Query { root, clauses: Vec::new(), lists: Vec::new(), payload: Vec::new(), lists_terms: false }
     }
 
+    /// Makes tags mere filters, as in FT.HYBRID of Redis. An optional tag keeps its score.
+    pub fn remove_scores_of_tags(&mut self) {
+        self.root.remove_scores_of_tags();
+    }
+
     /// Returns a copy without clauses and lists.
     pub(crate) fn bare(&self) -> Query {
         Query::of(self.root.clone())
@@ -182,6 +187,17 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    fn remove_scores_of_tags(&mut self) {
+        match &mut self.kind {
+            Kind::Tags { .. } => self.weight = 0.0,
+            Kind::And { children, .. } | Kind::Or(children) => {
+                children.iter_mut().for_each(Node::remove_scores_of_tags)
+            }
+            Kind::Optional(child) if !matches!(child.kind, Kind::Tags { .. }) => child.remove_scores_of_tags(),
+            _ => {}
+        }
+    }
+
     /// Visits this node. If `visit` returns true, goes on with its children.
     pub fn visit<'n>(&'n self, visit: &mut impl FnMut(&'n Kind) -> bool) {
         let children = match &self.kind {
