@@ -39,6 +39,7 @@ RECALLS = (0.95, 0.99)
 # Each vector has the attribute `n`, which is its number modulo this.
 CLASSES = 1000
 FILTERED_QUERIES = 96
+GRAPH_ALONE = "the graph alone"
 DATA = {"texts": (embeddings.embeddings_path, 384), "clusters": (embeddings.clusters_path, 96)}
 
 # Gets a query, a breadth, and the bound for `n`.
@@ -242,13 +243,15 @@ class Graph:
 
 
 def measure_libraries(bench: Bench) -> None:
+    # If usearch is loaded first, faiss crashes in the library of C++.
+    importlib.import_module("faiss")
     with ExitStack() as stack:
         graph = Graph(bench, stack)
         graph.ask("fill 0")
         searchers = {f"usearch, {coding}": usearch(bench, coding) for coding in ("i8", "f16")}
         searchers |= {f"faiss, {coding}": faiss(bench, coding) for coding in ("SQ8", "Flat")}
         searchers |= {"hnswlib": hnswlib(bench), "Cairn": Searcher(graph.results, graph.cpu_s)}
-        bench.compare("the graph alone", searchers)
+        bench.compare(GRAPH_ALONE, searchers)
 
 
 def measure_upkeep(bench: Bench) -> None:
@@ -260,7 +263,7 @@ def measure_upkeep(bench: Bench) -> None:
         for column, (name, unit) in enumerate((("memory", "MB"), ("recall with a breadth of 20", "%"))):
             report(f"{name}: a new graph; after three replacements", [states[0][column], states[3][column]], unit)
         scan, read = (statistics.median(one) / 1e6 for one in zip(*(graph.ask("scan") for _ in range(5)), strict=True))
-        report("a plain read of the codes; an exact search", [read, scan], "ms")
+        report("a plain read of the quantized vectors; an exact search", [read, scan], "ms")
 
 
 PARTS = {"sets": measure_sets, "fields": measure_fields, "libraries": measure_libraries, "upkeep": measure_upkeep}
@@ -289,6 +292,8 @@ def main() -> None:
             bench = Bench(programs, Path(folder), arguments.rounds, arguments.codings, path, vectors, queries)
             for part in arguments.parts:
                 PARTS[part](bench)
+        if found := bench.charts.pop(GRAPH_ALONE, None):
+            curves.plot({GRAPH_ALONE: found}, arguments.charts / f"vectors-{name}-libraries.svg")
         if bench.charts:
             curves.plot(bench.charts, arguments.charts / f"vectors-{name}.svg")
 
