@@ -1,0 +1,75 @@
+//! An array of bytes in pages. A clone shares each page until one of the two arrays changes it.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+/// With the two counts of its `Arc`, a page has 64 KB. No aligned number of up to 16 bytes crosses the end of a page.
+const PAGE_BYTES: usize = (64 << 10) - PAGE_HEAD_BYTES;
+const PAGE_HEAD_BYTES: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cells {
+    pages: SmallVec<[Arc<[u8]>; 1]>,
+    len: usize,
+}
+
+impl Cells {
+    pub fn zeroed(len: usize) -> Cells {
+        let page = |start: usize| std::iter::repeat_n(0, PAGE_BYTES.min(len - start)).collect();
+        Cells { pages: (0..len).step_by(PAGE_BYTES).map(page).collect(), len }
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Cells {
+        Cells { pages: bytes.chunks(PAGE_BYTES).map(Arc::from).collect(), len: bytes.len() }
+    }
+
+    pub fn byte_count(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the bytes on the heap.
+    pub fn memory_bytes(&self) -> usize {
+        let list_bytes = if self.pages.spilled() { size_of_val(&self.pages[..]) } else { 0 };
+        self.len + self.pages.len() * PAGE_HEAD_BYTES + list_bytes
+    }
+
+    pub fn pages(&self) -> impl Iterator<Item = &[u8]> {
+        self.pages.iter().map(|page| &page[..])
+    }
+
+    /// Returns the bytes from `offset` to the end of their page.
+    #[inline(always)]
+    pub fn rest_of_page(&self, offset: usize) -> &[u8] {
+        &self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..]
+    }
+
+    #[inline(always)]
+    fn rest_of_page_mut(&mut self, offset: usize) -> &mut [u8] {
+        &mut Arc::make_mut(&mut self.pages[offset / PAGE_BYTES])[offset % PAGE_BYTES..]
+    }
+
+    /// Returns the cell `index`, if the array consists of cells with `N` bytes.
+    #[inline(always)]
+    pub(crate) fn get<const N: usize>(&self, index: usize) -> &[u8; N] {
+        const { assert!(PAGE_BYTES.is_multiple_of(N)) };
+        self.rest_of_page(index * N).first_chunk().expect("the cell exists")
+    }
+
+    #[inline(always)]
+    pub(crate) fn set<const N: usize>(&mut self, index: usize, cell: [u8; N]) {
+        *self.rest_of_page_mut(index * N).first_chunk_mut().expect("the cell exists") = cell;
+    }
+
+    /// Returns false and changes nothing if the bytes do not fit.
+    pub(crate) fn write(&mut self, mut offset: usize, mut bytes: &[u8]) -> bool {
+        let fits = offset <= self.len && bytes.len() <= self.len - offset;
+        while fits && !bytes.is_empty() {
+            let page = self.rest_of_page_mut(offset);
+            let count = page.len().min(bytes.len());
+            page[..count].copy_from_slice(&bytes[..count]);
+            (offset, bytes) = (offset + count, &bytes[count..]);
+        }
+        fits
+    }
+}

@@ -1,0 +1,242 @@
+//! A t-digest, after Dunning and Ertl. A *centroid* stands for some values by their mean and their number, its *weight*.
+//! Centroids near the two ends have small weights, so extreme quantiles are the most exact.
+//!
+//! New values wait in a buffer until it is full. A query merges them into a copy, so it does not change the digest.
+//!
+//! ```text
+//! stored  compression; minimum; maximum; capacity; merged centroids; waiting centroids; merges; merged weight;
+//!         waiting weight; the mean of each centroid; the weight of each centroid
+//! ```
+
+mod distribution;
+
+use std::borrow::Cow;
+use std::f64::consts::PI;
+use std::sync::OnceLock;
+
+pub use self::distribution::Distribution;
+use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
+
+/// A double is exact for integers up to this one.
+const WEIGHT_MAX: f64 = (1_u64 << 53) as f64;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Centroid {
+    mean: f64,
+    weight: f64,
+}
+
+#[derive(Clone, Debug)]
+pub struct TDigest {
+    compression: u32,
+    min: f64,
+    max: f64,
+    /// The merged centroids in the order of their means, and then the waiting ones.
+    centroids: Vec<Centroid>,
+    merged_count: usize,
+    merged_weight: f64,
+    waiting_weight: f64,
+    merge_count: u64,
+    /// The result of a merge, from the first query until the next change.
+    cache: OnceLock<Vec<Centroid>>,
+}
+
+impl PartialEq for TDigest {
+    fn eq(&self, other: &TDigest) -> bool {
+        self.head() == other.head()
+    }
+}
+
+impl TDigest {
+    /// With this compression, a merge takes about 10 ms.
+    pub const COMPRESSION_MAX: u32 = 100_000;
+
+    /// A higher compression gives more centroids. Their memory is allocated later, but `room` must have it now.
+    pub fn new(compression: u64, room: Room<'_>) -> Result<TDigest, Error> {
+        check(compression > 0)?;
+        let digest = TDigest {
+            compression: u32::try_from(compression)
+                .ok()
+                .filter(|it| *it <= TDigest::COMPRESSION_MAX)
+                .ok_or(Error::TooLarge)?,
+            min: f64::MAX,
+            max: f64::MIN,
+            centroids: Vec::new(),
+            merged_count: 0,
+            merged_weight: 0.0,
+            waiting_weight: 0.0,
+            merge_count: 0,
+            cache: OnceLock::new(),
+        };
+        reserve(0, &[digest.capacity() as u64, size_of::<Centroid>() as u64], room).map(|_| digest)
+    }
+
+    pub fn compression(&self) -> u32 {
+        self.compression
+    }
+
+    /// Returns the limit for the number of centroids.
+    pub fn capacity(&self) -> usize {
+        6 * self.compression as usize + 10
+    }
+
+    /// Returns the numbers of merged and of waiting centroids.
+    pub fn centroid_counts(&self) -> [usize; 2] {
+        [self.merged_count, self.centroids.len() - self.merged_count]
+    }
+
+    /// Returns the weights of the merged and of the waiting centroids.
+    pub fn weights(&self) -> [u64; 2] {
+        [self.merged_weight as u64, self.waiting_weight as u64]
+    }
+
+    pub fn merge_count(&self) -> u64 {
+        self.merge_count
+    }
+
+    fn total_weight(&self) -> f64 {
+        self.merged_weight + self.waiting_weight
+    }
+
+    /// The value must be finite.
+    pub fn add(&mut self, value: f64) -> Result<(), Error> {
+        check(value.is_finite())?;
+        self.check_weight(1.0)?;
+        self.push(Centroid { mean: value, weight: 1.0 });
+        Ok(())
+    }
+
+    /// Adds all values of another digest.
+    pub fn add_digest(&mut self, other: &TDigest) -> Result<(), Error> {
+        self.check_weight(other.total_weight())?;
+        self.merge();
+        other.merged().iter().for_each(|centroid| self.push(*centroid));
+        (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
+        Ok(())
+    }
+
+    fn check_weight(&self, added: f64) -> Result<(), Error> {
+        if self.total_weight() + added < WEIGHT_MAX { Ok(()) } else { Err(Error::Overflow) }
+    }
+
+    fn push(&mut self, centroid: Centroid) {
+        let (count, capacity) = (self.centroids.len(), self.capacity());
+        if count + 1 >= capacity {
+            self.merge();
+        } else if count == self.centroids.capacity() {
+            self.centroids.reserve_exact(count.max(4).min(capacity - count));
+        }
+        self.cache.take();
+        self.centroids.push(centroid);
+        self.waiting_weight += centroid.weight;
+        (self.min, self.max) = (self.min.min(centroid.mean), self.max.max(centroid.mean));
+    }
+
+    fn merge(&mut self) {
+        if self.merged_count < self.centroids.len() {
+            let total = self.total_weight();
+            merge_centroids(&mut self.centroids, total, self.compression);
+            (self.merged_count, self.merged_weight, self.waiting_weight) = (self.centroids.len(), total, 0.0);
+            self.merge_count = self.merge_count.saturating_add(1);
+            self.cache.take();
+        }
+    }
+
+    fn merged(&self) -> &[Centroid] {
+        if self.merged_count == self.centroids.len() {
+            return &self.centroids;
+        }
+        self.cache.get_or_init(|| {
+            let mut copy = self.centroids.clone();
+            merge_centroids(&mut copy, self.total_weight(), self.compression);
+            copy.shrink_to_fit();
+            copy
+        })
+    }
+
+    /// Returns `None` if the digest is empty.
+    pub fn distribution(&self) -> Option<Distribution<'_>> {
+        let centroids = Some(self.merged()).filter(|centroids| !centroids.is_empty())?;
+        Some(Distribution { centroids, total: self.total_weight(), min: self.min, max: self.max })
+    }
+}
+
+/// Sorts the centroids, and joins neighbors as far as their place allows. `total` is the sum of their weights.
+fn merge_centroids(centroids: &mut Vec<Centroid>, total: f64, compression: u32) {
+    // A stable sort gives the same order with each release of the standard library.
+    centroids.sort_by(|one, other| one.mean.total_cmp(&other.mean));
+    let (scale, mut weight_before) = (f64::from(compression) / (2.0 * PI * total * libm::log(total)), 0.0);
+    centroids.dedup_by(|next, last| {
+        let weight = last.weight + next.weight;
+        let has_room = |share: f64| weight * scale <= share * (1.0 - share);
+        let mean = last.mean + (next.mean - last.mean) * next.weight / weight;
+        let joins = has_room(weight_before / total) && has_room((weight_before + weight) / total);
+        if joins {
+            // The difference of two huge means can overflow.
+            let safe_mean = || last.mean * (last.weight / weight) + next.mean * (next.weight / weight);
+            *last = Centroid {
+                mean: if mean.is_finite() { mean } else { safe_mean() }.clamp(last.mean, next.mean),
+                weight,
+            };
+        } else {
+            weight_before += last.weight;
+        }
+        joins
+    });
+}
+
+impl Sketch for TDigest {
+    const NAME: &'static str = "TDIS-TYPE";
+    const VERSION: u8 = 0;
+
+    fn write(&self, reader: Reader, out: &mut dyn FnMut(Field<'_>)) {
+        let mut digest = Cow::Borrowed(self);
+        if reader == Reader::Redis {
+            digest.to_mut().merge();
+        }
+        let [merged, waiting] = digest.centroid_counts();
+        let counts = [digest.capacity() as u64, merged as u64, waiting as u64, digest.merge_count].map(Field::Integer);
+        let (means, weights) = (digest.centroids.iter().map(|it| it.mean), digest.centroids.iter().map(|it| it.weight));
+        let later = [digest.merged_weight, digest.waiting_weight].into_iter().chain(means).chain(weights);
+        let first = [digest.compression.into(), digest.min, digest.max].map(Field::Double);
+        first.into_iter().chain(counts).chain(later.map(Field::Double)).for_each(out);
+    }
+
+    fn read(source: &mut impl Source) -> Result<TDigest, Error> {
+        let mut digest = TDigest::new(source.double()? as u64, &|_| true)?;
+        (digest.min, digest.max) = (source.double()?, source.double()?);
+        let (_capacity, merged_count, waiting_count) =
+            (source.integer()?, source.small::<u32>()?, source.small::<u32>()?);
+        (digest.merged_count, digest.merge_count) = (merged_count as usize, source.integer()?);
+        let (_weights, count) = ([source.double()?, source.double()?], digest.merged_count + waiting_count as usize);
+        check(count <= digest.capacity() && digest.min.is_finite() && digest.max.is_finite())?;
+        for _ in 0..count {
+            digest.centroids.push(Centroid { mean: source.double()?, weight: 0.0 });
+        }
+        for centroid in &mut digest.centroids {
+            centroid.weight = source.double()?;
+            check(centroid.mean.is_finite() && centroid.weight >= 1.0)?;
+            // In Redis, rounding can move a mean past an end.
+            (digest.min, digest.max) = (digest.min.min(centroid.mean), digest.max.max(centroid.mean));
+        }
+        let (merged, waiting) = digest.centroids.split_at_mut(digest.merged_count);
+        merged.sort_by(|one, other| one.mean.total_cmp(&other.mean));
+        let weight_of = |centroids: &[Centroid]| centroids.iter().fold(0.0, |sum, it| sum + it.weight);
+        (digest.merged_weight, digest.waiting_weight) = (weight_of(merged), weight_of(waiting));
+        digest.centroids.shrink_to_fit();
+        check(digest.total_weight() < WEIGHT_MAX).map(|()| digest)
+    }
+
+    fn cells(&self) -> impl Iterator<Item = &Cells> {
+        std::iter::empty()
+    }
+
+    fn cells_mut(&mut self) -> impl Iterator<Item = &mut Cells> {
+        std::iter::empty()
+    }
+
+    /// Leaves out the cache, so that a query does not change the result.
+    fn memory_bytes(&self) -> usize {
+        size_of::<TDigest>() + self.centroids.capacity() * size_of::<Centroid>()
+    }
+}

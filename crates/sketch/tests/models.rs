@@ -1,0 +1,196 @@
+//! Compares the sketches with exact counts, and checks their stored forms and their limits.
+
+mod support;
+
+use std::cell::Cell;
+use std::fmt::Debug;
+
+use cairn_sketch::{
+    Bloom, Chunks, CountMin, Cuckoo, CuckooSettings, Error, Reader, Sketch, TDigest, TopK, TopKSettings, murmur_64,
+};
+use support::{ANY_ROOM, fields_of, load};
+
+const NO_ROOM: &dyn Fn(usize) -> bool = &|_| false;
+const CUCKOO: CuckooSettings = CuckooSettings { bucket_size: 3, iterations: 20, growth: 2 };
+
+/// Returns random numbers. CAIRN_TEST_SEED sets the seed.
+fn numbers() -> impl Iterator<Item = u64> {
+    let seed = std::env::var("CAIRN_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    println!("seed {seed}");
+    (0_u64..).map(move |step| murmur_64(&step.to_le_bytes(), seed))
+}
+
+/// The item `n` comes about as often as 1 / n².
+fn skewed() -> impl Iterator<Item = u64> {
+    numbers().map(|number| 1000 / (1 + number % 1000))
+}
+
+fn top_k(k: u32, width: u32) -> TopK {
+    TopK::new(TopKSettings { k, width, depth: 4, decay: 0.9 }, ANY_ROOM).unwrap()
+}
+
+#[test]
+fn a_bloom_filter_has_each_item_and_keeps_its_error_rate() {
+    for (capacity, growth) in [(100_000, None), (500, Some(2)), (10_000, Some(1))] {
+        let mut filter = Bloom::new(0.01, capacity, growth, ANY_ROOM).unwrap();
+        numbers().take(100_000).for_each(|item| _ = filter.add(&item.to_le_bytes(), ANY_ROOM).unwrap());
+        let count =
+            |skipped| numbers().skip(skipped).take(100_000).filter(|it| filter.contains(&it.to_le_bytes())).count();
+        assert_eq!(count(0), 100_000);
+        assert!(count(100_000) < 1300, "{}", count(100_000));
+    }
+}
+
+#[test]
+fn a_cuckoo_filter_has_each_item_until_it_is_removed() {
+    // With a growth above 1, the removal of an item can hit another one, as in Redis.
+    let mut filter = Cuckoo::new(2000, CuckooSettings { growth: 1, ..CUCKOO }, ANY_ROOM).unwrap();
+    let items: Vec<_> = numbers().take(20_000).map(u64::to_le_bytes).collect();
+    items.iter().for_each(|item| filter.add(item, ANY_ROOM).unwrap());
+    assert!(filter.table_count() > 5);
+    assert!(items[1000..].iter().all(|item| filter.remove(item)));
+    assert!(items[..1000].iter().all(|item| filter.contains(item)));
+    assert!(filter.item_count() == 1000 && filter.table_count() < 4);
+}
+
+#[test]
+fn counts_are_near_the_true_ones() {
+    let (mut exact, mut top, mut halves) =
+        ([0; 1001], top_k(5, 50), [(); 2].map(|()| CountMin::new(100, 5, ANY_ROOM).unwrap()));
+    for (step, item) in skewed().take(100_000).enumerate() {
+        exact[item as usize] += 1;
+        halves[step % 2].add(&item.to_le_bytes(), 1);
+        top.add(&item.to_le_bytes(), 1);
+    }
+    let doubled = CountMin::sum(&[(&halves[0], 3), (&halves[1], 2), (&halves[0], -1)], ANY_ROOM).unwrap();
+    assert_eq!(doubled.total(), 200_000);
+    assert!(
+        (0_u64..)
+            .zip(exact)
+            .all(|(item, count)| (count..count + 2000).contains(&(doubled.count(&item.to_le_bytes()) / 2)))
+    );
+    assert_eq!(CountMin::sum(&[(&halves[0], -1)], ANY_ROOM), Err(Error::Overflow));
+    for (item, (name, count)) in (1..=5_u64).zip(top.list()) {
+        assert!(name == item.to_le_bytes() && (exact[item as usize] * 9 / 10..=exact[item as usize]).contains(&count));
+    }
+}
+
+#[test]
+fn quantiles_are_near_the_true_ones_and_queries_change_nothing() {
+    let mut values: Vec<f64> = numbers().take(50_000).map(|number| (number as f64).sqrt()).collect();
+    let [mut queried, mut quiet, mut sum] = [(); 3].map(|()| TDigest::new(100, ANY_ROOM).unwrap());
+    for part in values.chunks(700) {
+        let mut digest = TDigest::new(100, ANY_ROOM).unwrap();
+        for target in [&mut queried, &mut quiet, &mut digest] {
+            part.iter().for_each(|value| target.add(*value).unwrap());
+        }
+        assert!(queried.distribution().unwrap().quantile(0.5) > 0.0);
+        sum.add_digest(&digest).unwrap();
+    }
+    assert_eq!(queried, quiet);
+    values.sort_by(f64::total_cmp);
+    for (digest, share) in
+        [&quiet, &sum].into_iter().flat_map(|it| [0.0001, 0.01, 0.5, 0.9, 0.999].map(|share| (it, share)))
+    {
+        let quantile = digest.distribution().unwrap().quantile(share);
+        let found = values.partition_point(|value| *value < quantile) as f64 / values.len() as f64;
+        assert!((found - share).abs() < 0.0001 + 0.1 * share * (1.0 - share), "{share} {found}");
+    }
+}
+
+#[test]
+fn huge_values_give_finite_quantiles() {
+    let mut digest = TDigest::new(2, ANY_ROOM).unwrap();
+    numbers().take(999).for_each(|number| digest.add([f64::MAX, f64::MIN, 0.0, -0.0][number as usize % 4]).unwrap());
+    let values = digest.distribution().unwrap();
+    let quantiles: Vec<f64> = (0..=100).map(|percent| values.quantile(f64::from(percent) / 100.0)).collect();
+    assert!(quantiles.is_sorted() && quantiles[0] == f64::MIN && quantiles[100] == f64::MAX);
+    assert_eq!(digest.add(f64::NAN), Err(Error::Invalid));
+}
+
+/// A copy from each stored form must behave like the original, and a damaged head must not cause a panic.
+fn check_copies<S: Sketch + PartialEq + Debug>(mut original: S, change: impl Fn(&mut S, u64)) {
+    numbers().take(3000).for_each(|number| change(&mut original, number));
+    let (mut from_parts, mut offset) = (S::from_head(&original.head(), ANY_ROOM).unwrap(), 0);
+    while let Some(part) = original.part(offset) {
+        from_parts.load_part(offset, part).unwrap();
+        offset += part.len();
+    }
+    assert_eq!(from_parts.load_part(offset, b"x"), Err(Error::Invalid));
+    let (snapshot, fields) = (original.clone(), fields_of(&original, Reader::Cairn));
+    let mut all = [original, from_parts, load(&fields).unwrap()];
+    all.iter_mut().for_each(|copy| numbers().skip(3000).take(3000).for_each(|number| change(copy, number)));
+    assert!(all[0] == all[1] && all[0] == all[2] && all[0] != snapshot);
+    assert!(fields_of(&snapshot, Reader::Cairn) == fields);
+
+    let mut accepted_count = 0;
+    for number in numbers().take(1000) {
+        let (mut head, bytes) = (snapshot.head(), number.to_le_bytes());
+        let at = (number >> 16) as usize % head.len().min(if bytes[1] < 200 { 100 } else { usize::MAX });
+        head[at] = [0, 1, 0x7f, 0xff, bytes[1]][usize::from(bytes[0]) % 5];
+        if let Ok(mut damaged) = S::from_head(&head, &|bytes| bytes < 1 << 20) {
+            (0..3).for_each(|item| change(&mut damaged, item));
+            assert!(S::from_head(&damaged.head(), ANY_ROOM).is_ok());
+            accepted_count += 1;
+        }
+    }
+    assert!(accepted_count > 50);
+}
+
+#[test]
+fn stored_forms_keep_the_whole_state() {
+    let room = &|bytes| bytes < 1 << 20;
+    check_copies(Bloom::new(1e-9, 1500, Some(9), ANY_ROOM).unwrap(), |it, number| {
+        _ = it.add(&number.to_le_bytes(), room)
+    });
+    check_copies(Cuckoo::new(500, CUCKOO, ANY_ROOM).unwrap(), |it, number| {
+        let item = (number % 5000).to_le_bytes();
+        let _ = it.remove(&item) || it.add(&item, room).is_ok();
+    });
+    check_copies(CountMin::new(9000, 3, ANY_ROOM).unwrap(), |it, number| _ = it.add(&number.to_le_bytes(), number % 9));
+    check_copies(top_k(70, 90), |it, number| _ = it.add(&vec![0; number as usize % 200], 1 + number as u32 % 3));
+    check_copies(TDigest::new(20, ANY_ROOM).unwrap(), |it, number| {
+        let _ = it.add((number % 999) as f64);
+        it.distribution().inspect(|values| assert!((values.min..=values.max).contains(&values.quantile(0.3))));
+    });
+}
+
+#[test]
+fn a_large_filter_has_several_chunks() {
+    let mut filter = Bloom::new(0.001, 2_000_000, None, ANY_ROOM).unwrap();
+    numbers().take(9999).for_each(|item| _ = filter.add(&item.to_le_bytes(), ANY_ROOM));
+    let chunks: Vec<_> = std::iter::successors(filter.chunk_after(0), |(last, _)| filter.chunk_after(*last)).collect();
+    let mut copy = Bloom::from_header(&chunks[0].1, ANY_ROOM).unwrap();
+    chunks[1..].iter().rev().for_each(|(iterator, chunk)| copy.load_chunk(*iterator, chunk).unwrap());
+    assert!(chunks.len() == 5 && copy == filter);
+    assert_eq!([2, u64::MAX].map(|iterator| copy.load_chunk(iterator, b"ab")), [Err(Error::Invalid); 2]);
+    assert_eq!(Bloom::from_header(&chunks[0].1, NO_ROOM).err(), Some(Error::NoRoom));
+}
+
+#[test]
+fn memory_is_asked_for_before_it_is_allocated() {
+    let huge = TopKSettings { k: u32::MAX, width: 1, depth: 1, decay: 0.5 };
+    let errors = [
+        Bloom::new(1e-300, 1 << 30, None, ANY_ROOM).err(),
+        Cuckoo::new(u64::MAX, CUCKOO, ANY_ROOM).err(),
+        CountMin::new(1 << 31, 1 << 31, ANY_ROOM).err(),
+        TopK::new(huge, ANY_ROOM).err(),
+        TDigest::new(1 << 40, ANY_ROOM).err(),
+    ];
+    assert_eq!(errors, [Some(Error::TooLarge); 5]);
+    assert_eq!(TopK::new(TopKSettings { k: 1 << 28, ..huge }, NO_ROOM).err(), Some(Error::NoRoom));
+
+    let asked = Cell::new(0);
+    let note = |bytes| asked.replace(bytes) == 0;
+    let bytes = Bloom::new(0.01, 1_000_000, Some(2), &note).unwrap().memory_bytes();
+    assert!((asked.get()..asked.get() * 101 / 100).contains(&bytes));
+
+    let (mut bloom, mut cuckoo) =
+        (Bloom::new(1e-9, 9, Some(2), ANY_ROOM).unwrap(), Cuckoo::new(9, CUCKOO, ANY_ROOM).unwrap());
+    for item in numbers().take(50).map(u64::to_le_bytes) {
+        let before = (bloom.clone(), cuckoo.clone());
+        assert!(bloom.add(&item, NO_ROOM).is_ok() || bloom == before.0);
+        assert!(cuckoo.add(&item, NO_ROOM).is_ok() || cuckoo == before.1);
+    }
+    assert_eq!((bloom.add(b"", NO_ROOM), cuckoo.table_count()), (Err(Error::NoRoom), 1));
+}
