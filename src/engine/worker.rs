@@ -161,6 +161,16 @@ impl Worker {
         }
     }
 
+    /// Returns `proto-max-bulk-len` as it is now. Requests are parsed before [`Worker::refresh`] is called for them.
+    #[inline]
+    pub fn bulk_bytes_max(&self) -> u64 {
+        if self.engine.config.generation() == self.config_generation {
+            self.config.proto_max_bulk_len
+        } else {
+            self.engine.config.load().proto_max_bulk_len
+        }
+    }
+
     /// Returns the classes of keyspace events that are published, as of the start of the batch.
     #[inline]
     pub fn enabled_events(&self) -> u32 {

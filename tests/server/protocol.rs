@@ -280,6 +280,13 @@ fn a_raised_proto_max_bulk_len_is_valid_for_the_next_request() {
 }
 
 #[test]
+fn a_raised_proto_max_bulk_len_is_valid_for_the_first_request_of_another_client() {
+    let server = Server::start_with(&["--proto-max-bulk-len", "1mb"]);
+    check(&mut server.client(), "CONFIG SET proto-max-bulk-len 2mb => +OK");
+    assert_eq!(server.client().command(&[b"SET".as_slice(), b"key", &vec![b'x'; 2 << 20]]), Reply::ok());
+}
+
+#[test]
 fn requests_before_authentication_have_small_limits() {
     let server = Server::start_with(&["--requirepass", "secret"]);
     let cases: &[(&[u8], &str)] = &[
