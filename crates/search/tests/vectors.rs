@@ -179,6 +179,25 @@ fn a_graph_finds_the_nearest_while_it_changes() {
     }
 }
 
+/// In a large index, such a filter is tested only for the nodes of the walk. The last filter only seems wide.
+#[test]
+fn a_wide_filter_gives_enough_near_matches() {
+    let (mut model, random) = (Model::new("HNSW", "L2"), &mut Random::all(1).next().unwrap());
+    (0..9000).for_each(|_| model.change(30_000, random));
+    model.finish_work();
+    (0..300).for_each(|_| model.change(30_000, random));
+    for (filter, bound) in [("@n:[0 (600]", 600), ("-@n:[600 inf]", 600), ("@n:[0 (900] -@n:[3 inf]", 3)] {
+        let mut right_count = 0;
+        for vector in (0..20).map(|_| new_vector(random)) {
+            let (found, all) =
+                (model.search(&format!("({filter})=>[KNN 4 @v $v]"), &vector, bound), model.scan(&vector, bound));
+            assert_eq!(found.len(), 4, "{filter}");
+            right_count += found.iter().filter(|it| **it <= all[3] || is_close(**it, all[3])).count();
+        }
+        assert!(right_count >= 64, "{filter}: {right_count}");
+    }
+}
+
 #[test]
 fn a_saved_graph_needs_work_only_for_what_differs() {
     let (mut random, mut model) = (Random::all(1).next().unwrap(), Model::new("HNSW", "COSINE"));

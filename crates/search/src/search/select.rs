@@ -55,7 +55,7 @@ impl<'c, 's> Selector<'c, 's> {
     }
 
     /// Returns an upper bound for the number of matches.
-    fn estimate(self, step: &Step<'_>) -> usize {
+    pub fn estimate(self, step: &Step<'_>) -> usize {
         let count = match &step.kind {
             StepKind::Terms(terms) => terms.lists(self.index).iter().map(|list| list.postings.len()).sum(),
             StepKind::Range { .. } | StepKind::Circle { .. } => {
@@ -207,6 +207,20 @@ impl<'c, 's> Selector<'c, 's> {
             closeness::retain_close(self, children, closeness, &mut found)?;
         }
         Ok(found)
+    }
+
+    /// Returns true if [`Selector::select_of`] needs about constant time for one document.
+    pub fn is_quick_to_test(self, step: &Step<'_>) -> bool {
+        const PARTS_MAX: usize = 4;
+        match &step.kind {
+            StepKind::Terms(terms) => terms.lists(self.index).len() <= PARTS_MAX,
+            StepKind::Range { field, .. } => !self.numbers(*field).has_arrays(),
+            StepKind::And(children, closeness) if children.len() <= PARTS_MAX && *closeness == Closeness::default() => {
+                children.iter().all(|child| self.is_quick_to_test(child))
+            }
+            StepKind::Not(child) => self.is_quick_to_test(child),
+            _ => false,
+        }
     }
 
     /// Returns those of `documents` that match.

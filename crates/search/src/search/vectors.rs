@@ -3,12 +3,14 @@
 //! The index has only codes, which give bounds for each distance. The caller reads the original vectors of the
 //! candidates from their keys, in the order of their lower bounds, until no other candidate can be a result.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_json::Value;
 use cairn_vector::{Candidate, DocumentFilter, FieldQuery, Shortlist, Stopped, WalkLimits};
 
-use super::plan::Planner;
+use super::plan::{Planner, Step};
+use super::select::Selector;
 use super::set::Set;
 use super::{Context, Hit, KeyFilter, Order, SearchOptions, SortValue};
 use crate::definition::{Field, FieldKind};
@@ -21,6 +23,10 @@ use crate::row;
 const STEPS_PER_LOOKUP: usize = 2;
 /// To look up the code of a document takes as long as a scan of this many codes.
 const SCANNED_PER_LOOKUP: usize = 5;
+/// To list this many matches of a filter takes about as long as one step in the graph.
+const MATCHES_PER_STEP: usize = 8;
+/// A filter is wide if it may pass one of this many documents.
+const WIDE_DIVISOR: usize = 4;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;
 
@@ -65,6 +71,14 @@ struct Best {
 }
 
 impl Best {
+    fn new(count: usize) -> Best {
+        Best { count, found: BTreeMap::new(), compared: BTreeSet::new() }
+    }
+
+    fn into_values(self) -> Vec<(u64, u16, f64)> {
+        self.found.into_iter().map(|((_, id), (slot, distance))| (id, slot, distance)).collect()
+    }
+
     /// Returns the distance of the last result, if there are enough.
     fn last(&self) -> Option<f64> {
         self.found.values().next_back().filter(|_| self.found.len() == self.count).map(|(_, distance)| *distance)
@@ -106,13 +120,16 @@ impl Snapshot {
             let mut finder = Finder { snapshot: self, context, clause, vectors, sets: None, key_filter, must_stop };
             let mut values = match clause.wanted {
                 Wanted::Within(radius) => finder.within(radius, read)?,
+                Wanted::Nearest(count) if matches!(query.root.kind, Kind::All) => finder.nearest(count, read)?,
                 Wanted::Nearest(count) => {
-                    if !matches!(query.root.kind, Kind::All) {
-                        let root = Planner::new(context, false, &lists).plan_root(&query.root, None)?;
+                    let root = Planner::new(context, false, &lists).plan_root(&query.root, None)?;
+                    if let Some(values) = finder.nearest_under_wide_filter(&root, count, read)? {
+                        values
+                    } else {
                         let sets = (0..self.parts.len()).map(|index| context.live_matches(index, &root, None));
                         finder.sets = Some(sets.collect::<Result<_, _>>()?);
+                        finder.nearest(count, read)?
                     }
-                    finder.nearest(count, read)?
                 }
             };
             values.sort_unstable_by_key(|(id, ..)| *id);
@@ -204,22 +221,14 @@ impl Finder<'_, '_> {
         let is_valid = self.clause.probe.is_valid();
         let match_count =
             self.sets.as_ref().map_or_else(|| self.snapshot.document_count(), |it| it.iter().map(Set::count).sum());
-        let mut best = Best { count: count.min(match_count), found: BTreeMap::new(), compared: BTreeSet::new() };
+        let mut best = Best::new(count.min(match_count));
         let (mut wanted, mut must_look_up) = (best.count * self.vectors.view.per_document_max.min(2), !is_valid);
         // Results can be missing if keys have changed, or if a document has several of the nearest vectors.
         while wanted > 0 {
             let mut list = Shortlist::for_nearest(wanted);
             let method = self.offer_candidates(wanted, match_count, must_look_up, &mut list)?;
             let (candidates, limit) = list.finish();
-            for candidate in candidates {
-                if best.last().is_some_and(|last| f64::from(candidate.low) > last || (!is_valid && !last.is_finite())) {
-                    break;
-                } else if best.compared.insert(candidate.document)
-                    && let Some(distance) = self.distance(candidate, read)?
-                {
-                    best.add(candidate, distance);
-                }
-            }
+            self.compare(candidates, &mut best, read)?;
             let has_enough = best.last().is_some_and(|last| method == Method::Graph || last <= limit.into());
             let has_seen_all = method != Method::Graph && limit == f32::INFINITY;
             if has_enough || (has_seen_all && method == Method::Lookup) {
@@ -227,7 +236,55 @@ impl Finder<'_, '_> {
             }
             (must_look_up, wanted) = (must_look_up || has_seen_all, 2 * wanted);
         }
-        Ok(best.found.into_iter().map(|((_, id), (slot, distance))| (id, slot, distance)).collect())
+        Ok(best.into_values())
+    }
+
+    /// Walks the graph, and tests only the documents on the way. Returns `None` if the caller must list all matches.
+    fn nearest_under_wide_filter<E: From<QueryError>>(
+        &self,
+        root: &Step<'_>,
+        count: usize,
+        read: VectorReader<'_, E>,
+    ) -> Result<Option<Vec<(u64, u16, f64)>>, E> {
+        let (view, probe, must_stop) = (&self.vectors.view, &self.clause.probe, self.must_stop);
+        let selector = |index| Selector { context: self.context, index };
+        let mut selectors = (0..self.snapshot.parts.len()).map(selector);
+        let match_count: usize = selectors.clone().map(|it| it.estimate(root)).sum();
+        let is_wide = (1..match_count).contains(&count) && WIDE_DIVISOR * match_count >= view.code_count();
+        if !is_wide || self.clause.is_exact || !probe.is_valid() || !selectors.all(|it| it.is_quick_to_test(root)) {
+            return Ok(None);
+        }
+        let has_failed = Cell::new(false);
+        let accepts = |id, slot| {
+            let test =
+                |(index, document)| selector(index).select_of(root, &[document]).inspect_err(|_| has_failed.set(true));
+            self.accepts(id, slot)
+                && self.snapshot.locate(id, slot).map(test).is_some_and(|it| it.is_ok_and(|it| !it.is_empty()))
+        };
+        let wanted = count * view.per_document_max.min(2);
+        let limits =
+            WalkLimits { count: wanted, ef: self.clause.ef, match_count, exact_cost: match_count / MATCHES_PER_STEP };
+        let (query, mut list, mut best) =
+            (FieldQuery { probe, filter: Some(&accepts), must_stop }, Shortlist::for_nearest(wanted), Best::new(count));
+        if view.walk(query, limits, &mut list).map_err(QueryError::from)? && !has_failed.get() {
+            self.compare(list.finish().0, &mut best, read)?;
+        }
+        Ok(best.last().map(|_| best.into_values()))
+    }
+
+    /// Reads the original vectors of the candidates, until no further one can be a result.
+    fn compare<E>(&self, candidates: Vec<Candidate>, best: &mut Best, read: VectorReader<'_, E>) -> Result<(), E> {
+        let is_valid = self.clause.probe.is_valid();
+        for candidate in candidates {
+            if best.last().is_some_and(|last| f64::from(candidate.low) > last || (!is_valid && !last.is_finite())) {
+                break;
+            } else if best.compared.insert(candidate.document)
+                && let Some(distance) = self.distance(candidate, read)?
+            {
+                best.add(candidate, distance);
+            }
+        }
+        Ok(())
     }
 
     /// Offers the candidates for the `count` nearest vectors, by the cheapest method.

@@ -20,13 +20,18 @@ use crate::number_type::NumberType;
 /// The processor must have the features of its kernel.
 type Sum<R> = unsafe fn(&[u8], &[u8]) -> R;
 
+/// A function of a vector and of rows, with one result for each row.
+///
+/// # Safety
+/// The processor must have the features of its kernel.
+type RowSums = unsafe fn(&[u8], &[u8], &mut [f32]);
+
 pub struct Kernel {
     name: &'static str,
     /// For each of [`NumberType::ALL`], the dot product and the square of the distance.
     sums: [[Sum<f64>; 2]; NumberType::ALL.len()],
     code_dot: Sum<i32>,
-    /// Has the condition of a [`Sum`].
-    code_dots: unsafe fn(&[u8], &[u8], &mut [f32]),
+    code_dots: RowSums,
     hamming: Sum<u32>,
 }
 
