@@ -20,8 +20,8 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
-# A folder with modules, which have no package: rejson.so and redisearch.so of Redis 8.8, rejson-2.so (RedisJSON 2.8),
-# redisearch-2.so (RediSearch 2.10) and valkey-json.so.
+# A folder with modules, which have no package: rejson.so, redisearch.so and redisbloom.so of Redis 8.8,
+# rejson-2.so (RedisJSON 2.8), redisearch-2.so (RediSearch 2.10) and valkey-json.so.
 MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
@@ -44,7 +44,7 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients
+    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -154,6 +154,15 @@ search-oracle: test-build ## Compare queries with RediSearch, and move indexes f
 	CAIRN_SEARCH_HITS=$(CURDIR)/target/search-hits.jsonl cargo test --locked --test recorded
 	tests/modules/search_commands.py $(TEST_SERVER) $(MODULES)
 
+sketch-oracle: test-build ## Compare filters and sketches with RedisBloom, and move them from Redis and back (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with redisbloom.so))
+	@tests/setup.sh modules
+	$(STAGE) 'Sketches beside RedisBloom'
+	mkdir -p target
+	tests/modules/sketch_values.py $(MODULES) >target/sketch-values.txt
+	CAIRN_SKETCH_VALUES=$(CURDIR)/target/sketch-values.txt cargo test --locked -p cairn-sketch --test recorded
+	tests/modules/sketch_commands.py $(TEST_SERVER) $(MODULES)
+
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web
 	$(STAGE) 'Metrics and the page'
@@ -216,6 +225,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
+	$(if $(MODULES),python3 benches/sketches.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),tests/setup.sh bench-indexes && benches/.work/venv/bin/python benches/indexes.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),benches/.work/venv/bin/python benches/vectors.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 

@@ -423,7 +423,10 @@ mod tests {
             ("(-@slow)", "resetchannels -@all -@slow"),
             ("(+@string +@slow +@STRING)", "resetchannels -@all +@slow +@string"),
             ("(+config +config|get -config|set +config)", "resetchannels -@all +config"),
-            ("(+get -BF.ADD +json.debug|depth -@bloom)", "resetchannels -@all +get -bf.add +json.debug|depth -@bloom"),
+            (
+                "(+get -TS.ADD +json.debug|depth -@timeseries)",
+                "resetchannels -@all +get -ts.add +json.debug|depth -@timeseries",
+            ),
             ("(+ft._list +FT.CONFIG|GET)", "resetchannels -@all +ft._list +ft.config|get"),
             ("(+get -get)", "resetchannels -@all -get"),
             ("(+select|0 +select|0 +SELECT|1)", "resetchannels -@all +select|0 +select|1"),

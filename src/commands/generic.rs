@@ -224,7 +224,8 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     if let Some(copied) = &copied {
         cx.keyspace.effect = copy_effect(cx, args, db)?;
-        if matches!(copied.view().value_type(), ValueType::Suggestions | ValueType::VectorSet) {
+        let value_type = copied.view().value_type();
+        if value_type.is_sketch() || matches!(value_type, ValueType::Suggestions | ValueType::VectorSet) {
             cx.engine().on_newer_write(Feature::OwnWrites);
         }
     }

@@ -14,6 +14,7 @@ pub mod script;
 pub mod search;
 mod server;
 mod set;
+mod sketch;
 mod stream;
 mod string;
 mod table;

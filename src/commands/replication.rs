@@ -372,7 +372,8 @@ mod tests {
                     Feature::Json,
                     Feature::Search,
                     Feature::DeepJson,
-                    Feature::VectorSets
+                    Feature::VectorSets,
+                    Feature::Sketches
                 ]
                 .into_iter()
                 .collect()

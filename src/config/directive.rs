@@ -66,6 +66,8 @@ pub enum TextFormat {
     Version,
     /// At most 256 bytes, and no zero byte.
     Short,
+    /// A number between 0 and 1, without these two.
+    Share,
 }
 
 /// Whether a directive has an effect.

@@ -13,10 +13,11 @@ pub struct Module {
 pub const JSON: Module = Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"] };
 pub const SEARCH: Module = Module { name: "search", version: 80800, files: &["redisearch.so"] };
 pub const VECTOR_SET: Module = Module { name: "vectorset", version: 1, files: &["vset.so"] };
-pub const BUILT_IN: &[Module] = &[JSON, SEARCH, VECTOR_SET];
+pub const SKETCH: Module = Module { name: "bf", version: 80800, files: &["redisbloom.so"] };
+pub const BUILT_IN: &[Module] = &[JSON, SEARCH, VECTOR_SET, SKETCH];
 
 const DIRECTIVE_PREFIXES: [&str; 4] = ["bf-", "cf-", "search-", "ts-"];
-const CATEGORIES: &str = "bloom cms cuckoo tdigest timeseries topk";
+const CATEGORIES: &str = "timeseries";
 /// What comes before the dot in the name of a command.
 const COMMAND_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 

@@ -120,6 +120,7 @@ fn describe_values(directive: &Directive) -> String {
             TextFormat::Ipv4 => "IPv4 address",
             TextFormat::Ipv6 => "IPv6 address",
             TextFormat::Version => "three numbers, such as 7.2.6",
+            TextFormat::Share => "a number between 0 and 1",
             TextFormat::Short => "text of up to 256 bytes",
         }
         .to_string(),

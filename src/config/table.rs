@@ -610,6 +610,25 @@ section "Indexes" {
     search_timeout: u64 = 10_000, "search-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
 }
 
+section "Filters" {
+    /// Share of false positives of a Bloom filter that is created without this option.
+    bf_error_rate: String = "0.01".into(), "bf-error-rate", Text(TextFormat::Share), [MUTABLE], Supported;
+    /// Number of items after which such a filter grows for the first time.
+    bf_initial_size: u64 = 100, "bf-initial-size", Integer(1, 1 << 30), [MUTABLE], Supported;
+    /// Factor by which such a filter grows. 0 means that a full filter refuses new items.
+    bf_expansion_factor: u64 = 2, "bf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
+    /// Capacity of a cuckoo filter that is created without this option.
+    cf_initial_size: u64 = 1024, "cf-initial-size", Integer(2, 1 << 30), [MUTABLE], Supported;
+    /// Items in each bucket of such a filter. Larger buckets fill better, and give more false positives.
+    cf_bucket_size: u64 = 2, "cf-bucket-size", Integer(1, 255), [MUTABLE], Supported;
+    /// Number of items that such a filter moves to find a free place, before it grows.
+    cf_max_iterations: u64 = 20, "cf-max-iterations", Integer(1, 65_535), [MUTABLE], Supported;
+    /// Factor by which such a filter grows. 0 means that a full filter refuses new items.
+    cf_expansion_factor: u64 = 1, "cf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
+    /// A cuckoo filter with this many tables refuses new items.
+    cf_max_expansions: u64 = 32, "cf-max-expansions", Integer(1, 65_536), [MUTABLE], Supported;
+}
+
 section "Scripts" {
     /// Milliseconds after which other clients get BUSY errors while a script runs. 0 means never.
     busy_reply_threshold: i64 = 5000, "busy-reply-threshold" | "lua-time-limit", Integer(0, LONG_MAX), [MUTABLE],

@@ -197,6 +197,9 @@ fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), St
         TextFormat::Ipv6 if !value.is_empty() && value.parse::<std::net::Ipv6Addr>().is_err() => {
             Err("Invalid IPv6 address".to_string())
         }
+        TextFormat::Share if !value.parse().is_ok_and(|share: f64| share > 0.0 && share < 1.0) => {
+            Err(format!("{name} must be a number between 0 and 1"))
+        }
         TextFormat::Version if !value.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3]) => {
             Err(format!("{name} must be three numbers, such as 7.2.6"))
         }

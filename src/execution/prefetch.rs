@@ -196,5 +196,6 @@ fn is_collection_command(command: &Command) -> bool {
             | CommandGroup::Stream
             | CommandGroup::Array
             | CommandGroup::Json
+            | CommandGroup::Sketch
     )
 }

@@ -31,7 +31,8 @@ pub fn prepare_rebuild_effect(
     }
     let commands = rebuild_effect(entry, db, key);
     reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
-    if commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND)) {
+    if entry.value_type().is_sketch() || commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND))
+    {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
     Ok(commands)

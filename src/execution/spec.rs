@@ -124,6 +124,11 @@ pub mod category {
     pub const ARRAY: Categories = 1 << 21;
     pub const JSON: Categories = 1 << 22;
     pub const SEARCH: Categories = 1 << 23;
+    pub const BLOOM: Categories = 1 << 24;
+    pub const CUCKOO: Categories = 1 << 25;
+    pub const CMS: Categories = 1 << 26;
+    pub const TOPK: Categories = 1 << 27;
+    pub const TDIGEST: Categories = 1 << 28;
 
     /// All categories, in the order of ACL CAT.
     pub const NAMES: &[(Categories, &str)] = &[
@@ -151,6 +156,11 @@ pub mod category {
         (SCRIPTING, "scripting"),
         (JSON, "json"),
         (SEARCH, "search"),
+        (BLOOM, "bloom"),
+        (CUCKOO, "cuckoo"),
+        (CMS, "cms"),
+        (TOPK, "topk"),
+        (TDIGEST, "tdigest"),
     ];
 
     /// Returns the names of the categories in `bits`, in the order of ACL CAT.
@@ -183,6 +193,7 @@ pub enum CommandGroup {
     Search,
     Server,
     Set,
+    Sketch,
     SortedSet,
     Stream,
     String,
@@ -196,6 +207,7 @@ impl CommandGroup {
         match self {
             CommandGroup::Json => Some(&modules::JSON),
             CommandGroup::Search => Some(&modules::SEARCH),
+            CommandGroup::Sketch => Some(&modules::SKETCH),
             CommandGroup::VectorSet => Some(&modules::VECTOR_SET),
             _ => None,
         }
@@ -211,7 +223,7 @@ impl CommandGroup {
             CommandGroup::Geo => "geo",
             CommandGroup::Hash => "hash",
             CommandGroup::HyperLogLog => "hyperloglog",
-            CommandGroup::Json | CommandGroup::Search | CommandGroup::VectorSet => "module",
+            CommandGroup::Json | CommandGroup::Search | CommandGroup::Sketch | CommandGroup::VectorSet => "module",
             CommandGroup::List => "list",
             CommandGroup::PubSub => "pubsub",
             CommandGroup::Scripting => "scripting",

@@ -139,7 +139,7 @@ pub(super) fn log_left_out_key(module: &str, key: &[u8]) {
     tracing::warn!("The key \"{}\" of the module {module} is left out.", user_data::shown(key));
 }
 
-/// Returns the module of a command that Cairn lacks, such as `BF` for `BF.ADD`. Returns `None` for a name without a dot.
+/// Returns the module of a command that Cairn lacks, such as `TS` for `TS.ADD`. Returns `None` for a name without a dot.
 fn module_of(name: &[u8]) -> Option<String> {
     let name = name.to_ascii_uppercase();
     memchr::memchr(b'.', &name).map(|dot| name[..dot].escape_ascii().to_string())

@@ -25,6 +25,8 @@ pub const JSON_RESULTS_OPTION: &[u8] = b"json-results";
 pub const SEARCH_CAPABILITY: &str = "cairn-search";
 /// A Cairn that has vector sets announces this capability.
 pub const VECTOR_SET_CAPABILITY: &str = "cairn-vector-sets";
+/// A Cairn that has filters and sketches announces this capability.
+pub const SKETCH_CAPABILITY: &str = "cairn-sketches";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,7 @@ pub struct ReplicaOptions {
     pub supports_json: bool,
     pub supports_search: bool,
     pub supports_vector_sets: bool,
+    pub supports_sketches: bool,
     /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
@@ -107,6 +110,7 @@ impl ReplicaOptions {
                 word if word == JSON_CAPABILITY.as_bytes() => self.supports_json = true,
                 word if word == SEARCH_CAPABILITY.as_bytes() => self.supports_search = true,
                 word if word == VECTOR_SET_CAPABILITY.as_bytes() => self.supports_vector_sets = true,
+                word if word == SKETCH_CAPABILITY.as_bytes() => self.supports_sketches = true,
                 // Cairn does not need other capabilities.
                 _ => {}
             },
@@ -163,6 +167,7 @@ impl ReplicaOptions {
                 Feature::Json | Feature::DeepJson => !self.supports_json,
                 Feature::Search => !self.supports_search,
                 Feature::VectorSets => !self.supports_vector_sets,
+                Feature::Sketches => !self.supports_sketches,
                 _ => false,
             };
             return lacks && self.supports_psync2 && !self.rdb_only;
@@ -181,7 +186,7 @@ impl ReplicaOptions {
                 Feature::JsonPaths | Feature::IndexVersions | Feature::OwnWrites => false,
                 // The module of Valkey has other commands and another format.
                 Feature::Search => self.has_version,
-                Feature::VectorSets => self.has_version,
+                Feature::VectorSets | Feature::Sketches => self.has_version,
                 Feature::DeepJson => true,
             }
     }
@@ -200,6 +205,7 @@ impl ReplicaOptions {
             (Feature::Search, Feature::IndexVersions),
             (Feature::Search, Feature::OwnWrites),
             (Feature::VectorSets, Feature::OwnWrites),
+            (Feature::Sketches, Feature::OwnWrites),
         ] {
             if !missing.contains(module) {
                 self.rdb_content.missing.0 |= part.bit();

@@ -25,10 +25,15 @@ pub enum ValueType {
     Json = 7,
     Suggestions = 8,
     VectorSet = 9,
+    Bloom = 10,
+    Cuckoo = 11,
+    CountMin = 12,
+    TopK = 13,
+    TDigest = 14,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 10] = [
+    pub const ALL: [ValueType; 15] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -39,7 +44,20 @@ impl ValueType {
         ValueType::Json,
         ValueType::Suggestions,
         ValueType::VectorSet,
+        ValueType::Bloom,
+        ValueType::Cuckoo,
+        ValueType::CountMin,
+        ValueType::TopK,
+        ValueType::TDigest,
     ];
+
+    /// Returns true for the types of the crate `cairn-sketch`.
+    pub fn is_sketch(self) -> bool {
+        matches!(
+            self,
+            ValueType::Bloom | ValueType::Cuckoo | ValueType::CountMin | ValueType::TopK | ValueType::TDigest
+        )
+    }
 }
 
 /// How a collection is stored.

@@ -76,30 +76,10 @@ pub fn empty() -> Vec<u8> {
 
 // ---- hashing --------------------------------------------------------------------------------------------------------
 
-/// Computes MurmurHash64A, by Austin Appleby.
-fn murmur_hash(bytes: &[u8]) -> u64 {
-    const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
-    const SHIFT: u32 = 47;
-    let mut hash = HASH_SEED ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        let mut word = u64::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
-        word = (word ^ (word >> SHIFT)).wrapping_mul(MULTIPLIER);
-        hash = (hash ^ word).wrapping_mul(MULTIPLIER);
-    }
-    if !rest.is_empty() {
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(last)).wrapping_mul(MULTIPLIER);
-    }
-    hash = (hash ^ (hash >> SHIFT)).wrapping_mul(MULTIPLIER);
-    hash ^ (hash >> SHIFT)
-}
-
 /// Returns the register index and the value for an element. Adding the element raises the register to at least this
 /// value.
 fn register_of(element: &[u8]) -> (usize, u8) {
-    let hash = murmur_hash(element);
+    let hash = cairn_sketch::murmur_64(element, HASH_SEED);
     let rest = hash >> INDEX_BITS | 1 << (u64::BITS - INDEX_BITS);
     (hash as usize % REGISTER_COUNT, rest.trailing_zeros() as u8 + 1)
 }

@@ -42,6 +42,7 @@ mod other_dbs;
 pub mod set;
 pub mod shared_string;
 mod shrink_check;
+pub mod sketch;
 pub mod slot;
 mod slot_changes;
 pub mod sort;

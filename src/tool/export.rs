@@ -48,7 +48,7 @@ enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
     /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8, and vector sets 8.0. JSON
-    /// documents need RedisJSON, and indexes RediSearch
+    /// documents need RedisJSON, indexes RediSearch, and sketches RedisBloom
     Redis8,
     /// Valkey 9 and later
     Valkey,
@@ -105,7 +105,8 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
         Some(Peer::Redis7) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[]),
         Some(Peer::Valkey) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry]),
         Some(Peer::RedisStack) => {
-            file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::Json, Feature::Search])
+            file.writer().leaves_out =
+                |db, entry| why_unfit(db, entry, &[Feature::Json, Feature::Search, Feature::Sketches])
         }
         Some(Peer::ValkeyJson) => {
             file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Json])
@@ -115,7 +116,14 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
                 why_unfit(
                     db,
                     entry,
-                    &[Feature::FieldExpiry, Feature::Redis8Data, Feature::Json, Feature::Search, Feature::VectorSets],
+                    &[
+                        Feature::FieldExpiry,
+                        Feature::Redis8Data,
+                        Feature::Json,
+                        Feature::Search,
+                        Feature::VectorSets,
+                        Feature::Sketches,
+                    ],
                 )
             }
         }

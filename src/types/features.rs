@@ -23,10 +23,11 @@ pub enum Feature {
     VectorSets,
     /// Writes for the values of modules that Redis cannot run, such as COPY.
     OwnWrites,
+    Sketches,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 13] = [
+    pub const ALL: [Feature; 14] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -40,6 +41,7 @@ impl Feature {
         Feature::DeepJson,
         Feature::VectorSets,
         Feature::OwnWrites,
+        Feature::Sketches,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -85,6 +87,7 @@ impl Feature {
             | Feature::DeepJson
             | Feature::OwnWrites => None,
             Feature::VectorSets => Some("VADD"),
+            Feature::Sketches => Some("TDIGEST.ADD"),
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -105,6 +108,7 @@ impl Feature {
             | Feature::IndexVersions
             | Feature::DeepJson
             | Feature::VectorSets
+            | Feature::Sketches
             | Feature::OwnWrites => None,
         }
     }
@@ -125,6 +129,7 @@ impl Feature {
             Feature::DeepJson => "deep-values",
             Feature::VectorSets => "vector-sets",
             Feature::OwnWrites => "own-writes",
+            Feature::Sketches => "sketches",
         }
     }
 
@@ -142,7 +147,8 @@ impl Feature {
             Feature::IndexVersions => "the versions of indexes in a cluster",
             Feature::DeepJson => "JSON documents with more than 127 levels",
             Feature::VectorSets => "vector sets",
-            Feature::OwnWrites => "copies of suggestions and vector sets",
+            Feature::OwnWrites => "copies of suggestions, vector sets and sketches",
+            Feature::Sketches => "filters or sketches",
         }
     }
 
@@ -158,6 +164,7 @@ impl Feature {
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
             Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson | Feature::OwnWrites => "Cairn",
             Feature::VectorSets => "a Cairn with vector sets, or Redis 8",
+            Feature::Sketches => "a Cairn with sketches, or Redis with RedisBloom 2.4 or later",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.10 or later",
         }
     }

@@ -32,6 +32,11 @@ macro_rules! with_kind {
             Json: json::JsonKind,
             Suggestions: suggestions::SuggestionsKind,
             VectorSet: vector_set::VectorSetKind,
+            Bloom: sketch::BloomKind,
+            Cuckoo: sketch::CuckooKind,
+            CountMin: sketch::CountMinKind,
+            TopK: sketch::TopKKind,
+            TDigest: sketch::TDigestKind,
         )
     };
     ($value_type:expr, $kind:ident => $body:expr; $($variant:ident: $module:ident::$name:ident,)*) => {

@@ -15,6 +15,7 @@ pub mod rdb;
 pub mod rebuild;
 pub mod redis_digest;
 mod set;
+pub mod sketch;
 pub mod stream;
 mod string;
 mod suggestions;

@@ -2,7 +2,20 @@
 
 use super::ValueType;
 
-/// Returns a write that adds the item `number` with `text`, and creates a missing key. `text` has no spaces.
+/// Returns a write that creates an empty value for items with about this many bytes. Only sketches need one.
+pub fn create(value_type: ValueType, key: &str, bytes: usize) -> Option<String> {
+    Some(match value_type {
+        ValueType::Bloom => format!("BF.RESERVE {key} 0.01 {}", 1 + bytes * 3 / 4),
+        ValueType::Cuckoo => format!("CF.RESERVE {key} {}", 4 + bytes),
+        ValueType::CountMin => format!("CMS.INITBYDIM {key} {} 4", 1 + bytes / 16),
+        ValueType::TopK => format!("TOPK.RESERVE {key} 3 {} 4 0.9", 1 + bytes / 32),
+        ValueType::TDigest => format!("TDIGEST.CREATE {key} COMPRESSION {}", 1 + bytes / 50),
+        _ => return None,
+    })
+}
+
+/// Returns a write that adds the item `number` with `text`. `text` has no spaces. Unless the type has a write in
+/// [`create`], a missing key is created.
 pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> String {
     match value_type {
         ValueType::String => format!("APPEND {key} {text}{number}"),
@@ -16,6 +29,13 @@ pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> St
         ValueType::Suggestions => format!("FT.SUGADD {key} word{number} {number}.1 PAYLOAD {text}"),
         ValueType::VectorSet => {
             format!("VADD {key} VALUES 3 {number} {} -7 e{number} EF 16 SETATTR {text}", number % 13)
+        }
+        ValueType::Bloom => format!("BF.ADD {key} {text}{number}"),
+        ValueType::Cuckoo => format!("CF.ADDNX {key} {text}{number}"),
+        ValueType::CountMin => format!("CMS.INCRBY {key} {text}{number} {number}"),
+        ValueType::TopK => format!("TOPK.ADD {key} {text}{number}"),
+        ValueType::TDigest => {
+            (0..=text.len() / 16).fold(format!("TDIGEST.ADD {key}"), |line, at| format!("{line} {number}.{at}"))
         }
     }
 }
@@ -41,6 +61,17 @@ pub fn change_item(value_type: ValueType, key: &str, number: u64, text: &str) ->
         ValueType::VectorSet => {
             [format!("VREM {key} e{number}"), format!("VADD {key} VALUES 3 1 {number} 2 e{number} EF 16")]
         }
+        ValueType::Bloom => {
+            [format!("BF.MADD {key} a b c {number}"), format!("BF.INSERT {key} CAPACITY 1 ITEMS d {number}")]
+        }
+        ValueType::Cuckoo => {
+            [format!("CF.DEL {key} {text}{number}"), format!("CF.INSERTNX {key} CAPACITY 4 ITEMS a b {number}")]
+        }
+        ValueType::CountMin => {
+            [format!("CMS.INCRBY {key} a 1 b {number}"), format!("CMS.MERGE {key} 2 {key} {key} WEIGHTS 2 -1")]
+        }
+        ValueType::TopK => [format!("TOPK.ADD {key} a b {number}"), format!("TOPK.INCRBY {key} {number} 9")],
+        ValueType::TDigest => [format!("TDIGEST.ADD {key} -{number}"), format!("TDIGEST.ADD {key} 1e300 {number}")],
     };
     choices[number as usize % 2].clone()
 }

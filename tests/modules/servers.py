@@ -115,6 +115,10 @@ def redis_with_sketches(modules, *options, prepare=None):
     return Server(REDIS, "--loadmodule", Path(modules).resolve() / "redisbloom.so", *options, prepare=prepare)
 
 
+def redis_with_series(modules, *options, prepare=None):
+    return Server(REDIS, "--loadmodule", Path(modules).resolve() / "redistimeseries.so", *options, prepare=prepare)
+
+
 def redis_stack(modules, *options, prepare=None):
     module = Path(modules).resolve() / "rejson-2.so"
     return Server(PEERS / "redis7" / "bin" / "redis-server", "--loadmodule", module, *options, prepare=prepare)

@@ -14,7 +14,7 @@ from servers import redis_with_sketches
 
 
 def fields_of(payload):
-    """Returns the fields of a module's value: `i` and an integer, `d` and a double, or `t` and a text in hexadecimal."""
+    """Returns the fields of a module's value: `i` with an integer, `d` with a double, or `t` with hexadecimal text."""
     rest = bytearray(payload[1:])
 
     def take(count):
@@ -34,13 +34,17 @@ def fields_of(payload):
         return take(length())
 
     length()
-    readers = {2: lambda: f"i{length()}", 4: lambda: f"d{struct.unpack('<d', take(8))[0]!r}", 5: lambda: f"t{text().hex()}"}
+    readers = {
+        2: lambda: f"i{length()}",
+        4: lambda: f"d{struct.unpack('<d', take(8))[0]!r}",
+        5: lambda: f"t{text().hex()}",
+    }
     return [readers[tag]() for tag in iter(length, 0)]
 
 
 def words_of(reply):
     lines = [line for line in reply.decode().split("\r\n") if line == "$-1" or line[:1] not in "*$"]
-    return ["error" if line.startswith("-") and " " in line else line.lstrip(":+").replace("$-1", "nil") for line in lines]
+    return ["error" if it.startswith("-") and " " in it else it.lstrip(":+").replace("$-1", "nil") for it in lines]
 
 
 def chunks_of(client, family):
@@ -82,7 +86,8 @@ def count_min(random):
 
 def top_k(random):
     """With these decays, chance has no effect."""
-    yield f"TOPK.RESERVE {random.randrange(1, 9)} {random.randrange(2, 12)} {random.randrange(1, 4)} {random.choice([1, 1e-30])}"
+    sizes = f"{random.randrange(1, 9)} {random.randrange(2, 12)} {random.randrange(1, 4)}"
+    yield f"TOPK.RESERVE {sizes} {random.choice([1, 1e-30])}"
     yield from (f"TOPK.INCRBY {item(random, 20)} {random.choice([1, 1, 2, 9])}" for _ in range(50))
     items = " ".join(item(random, 20) for _ in range(10))
     yield from (f"TOPK.QUERY {items}", f"TOPK.COUNT {items}", "TOPK.LIST WITHCOUNT", "DUMP")

@@ -31,7 +31,8 @@ fn key(value_type: ValueType, (count, _): Size) -> String {
 fn fill(client: &mut Client, sizes: &[Size]) {
     for (value_type, size) in ValueType::ALL.into_iter().flat_map(|one| sizes.iter().map(move |size| (one, *size))) {
         let (key, text) = (key(value_type, size), "t".repeat(size.1));
-        send_all(client, (0..size.0).map(|number| rows::add_item(value_type, &key, number, &text)));
+        let items = (0..size.0).map(|number| rows::add_item(value_type, &key, number, &text));
+        send_all(client, rows::create(value_type, &key, size.0 as usize * size.1).into_iter().chain(items));
         check(client, &format!("PEXPIREAT {key} 4000000000000 => :1\nTYPE {key} => +{}", value_type.name()));
     }
 }

@@ -60,6 +60,7 @@ mod search_cluster;
 mod search_vectors;
 mod service;
 mod sets;
+mod sketches;
 mod sorted_sets;
 mod stray_keys;
 mod stream_lag;

@@ -525,12 +525,12 @@ fn a_snapshot_of_cairn_does_not_hide_newer_append_only_files() {
 #[test]
 fn commands_of_modules_are_refused_or_left_out() {
     let directory = Directory::new();
-    let lines = "CF.ADD v a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
-                 SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, BF.ADD d 1, DEL d";
+    let lines = "GRAPH.QUERY v a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
+                 SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, CL.THROTTLE d 1, DEL d";
     let lines: Vec<&str> = lines.split(", ").collect();
     fs::write(directory.path("file"), append_only_file(&lines)).unwrap();
     let import = ["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-modules"];
-    cairn(&import[..5]).expect(2, "BF with 0 keys, CF with 1 keys, TS with 2 keys");
+    cairn(&import[..5]).expect(2, "CL with 0 keys, GRAPH with 1 keys, TS with 2 keys");
     cairn(&import).expect(1, "The key \"b\" of the module TS is left out");
     check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]\nSELECT 1\nDBSIZE => :0");
 }
@@ -538,7 +538,7 @@ fn commands_of_modules_are_refused_or_left_out() {
 #[test]
 fn a_skipped_command_of_a_module_is_an_error_even_if_its_key_is_gone() {
     let directory = Directory::new();
-    fs::write(directory.path("file"), append_only_file(&["BF.ADD a 1", "DEL a", "SET key 7"])).unwrap();
+    fs::write(directory.path("file"), append_only_file(&["CL.THROTTLE a 1", "DEL a", "SET key 7"])).unwrap();
     cairn(&["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-errors"])
         .expect(1, "1 commands failed and were left out");
 }

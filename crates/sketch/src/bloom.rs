@@ -119,9 +119,14 @@ impl Bloom {
         (self.options & FIXED == 0).then_some(self.growth)
     }
 
+    /// Filters of RedisBloom 1 have hashes with 32 bits.
+    pub fn hash_bits(&self) -> u32 {
+        if self.options & WIDE_HASH == 0 { 32 } else { 64 }
+    }
+
     #[inline(always)]
     fn hash(&self, item: &[u8]) -> Hash {
-        if self.options & WIDE_HASH == 0 {
+        if self.hash_bits() == 32 {
             let first = murmur_32(item, NARROW_SEED);
             return Hash { first: first.into(), step: murmur_32(item, first).into() };
         }

@@ -79,8 +79,8 @@ impl CountMin {
     }
 
     /// Returns the sum of sketches with their weights. All must have the same width and depth.
-    pub fn sum(terms: &[(&CountMin, i64)], room: Room<'_>) -> Result<CountMin, Error> {
-        let (CountMin { width, depth, .. }, _) = *terms.first().ok_or(Error::Invalid)?;
+    pub fn sum(terms: &[(CountMin, i64)], room: Room<'_>) -> Result<CountMin, Error> {
+        let (CountMin { width, depth, .. }, _) = terms.first().ok_or(Error::Invalid)?;
         check(terms.iter().all(|(sketch, _)| (sketch.width, sketch.depth) == (*width, *depth)))?;
         let weighted = |number_of: &dyn Fn(&CountMin) -> u64| {
             let mut products = terms.iter().map(|(sketch, weight)| i128::from(number_of(sketch)) * i128::from(*weight));

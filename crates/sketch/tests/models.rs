@@ -62,14 +62,15 @@ fn counts_are_near_the_true_ones() {
         halves[step % 2].add(&item.to_le_bytes(), 1);
         top.add(&item.to_le_bytes(), 1);
     }
-    let doubled = CountMin::sum(&[(&halves[0], 3), (&halves[1], 2), (&halves[0], -1)], ANY_ROOM).unwrap();
+    let doubled =
+        CountMin::sum(&[(halves[0].clone(), 3), (halves[1].clone(), 2), (halves[0].clone(), -1)], ANY_ROOM).unwrap();
     assert_eq!(doubled.total(), 200_000);
     assert!(
         (0_u64..)
             .zip(exact)
             .all(|(item, count)| (count..count + 2000).contains(&(doubled.count(&item.to_le_bytes()) / 2)))
     );
-    assert_eq!(CountMin::sum(&[(&halves[0], -1)], ANY_ROOM), Err(Error::Overflow));
+    assert_eq!(CountMin::sum(&[(halves[0].clone(), -1)], ANY_ROOM), Err(Error::Overflow));
     for (item, (name, count)) in (1..=5_u64).zip(top.list()) {
         assert!(name == item.to_le_bytes() && (exact[item as usize] * 9 / 10..=exact[item as usize]).contains(&count));
     }
@@ -82,7 +83,7 @@ fn quantiles_are_near_the_true_ones_and_queries_change_nothing() {
     for part in values.chunks(700) {
         let mut digest = TDigest::new(100, ANY_ROOM).unwrap();
         for target in [&mut queried, &mut quiet, &mut digest] {
-            part.iter().for_each(|value| target.add(*value).unwrap());
+            target.add(part).unwrap();
         }
         assert!(queried.distribution().unwrap().quantile(0.5) > 0.0);
         sum.add_digest(&digest).unwrap();
@@ -101,11 +102,11 @@ fn quantiles_are_near_the_true_ones_and_queries_change_nothing() {
 #[test]
 fn huge_values_give_finite_quantiles() {
     let mut digest = TDigest::new(2, ANY_ROOM).unwrap();
-    numbers().take(999).for_each(|number| digest.add([f64::MAX, f64::MIN, 0.0, -0.0][number as usize % 4]).unwrap());
+    numbers().take(999).for_each(|number| digest.add(&[[f64::MAX, f64::MIN, 0.0, -0.0][number as usize % 4]]).unwrap());
     let values = digest.distribution().unwrap();
     let quantiles: Vec<f64> = (0..=100).map(|percent| values.quantile(f64::from(percent) / 100.0)).collect();
     assert!(quantiles.is_sorted() && quantiles[0] == f64::MIN && quantiles[100] == f64::MAX);
-    assert_eq!(digest.add(f64::NAN), Err(Error::Invalid));
+    assert_eq!(digest.add(&[f64::NAN]), Err(Error::Invalid));
 }
 
 /// A copy from each stored form must behave like the original, and a damaged head must not cause a panic.
@@ -150,7 +151,7 @@ fn stored_forms_keep_the_whole_state() {
     check_copies(CountMin::new(9000, 3, ANY_ROOM).unwrap(), |it, number| _ = it.add(&number.to_le_bytes(), number % 9));
     check_copies(top_k(70, 90), |it, number| _ = it.add(&vec![0; number as usize % 200], 1 + number as u32 % 3));
     check_copies(TDigest::new(20, ANY_ROOM).unwrap(), |it, number| {
-        let _ = it.add((number % 999) as f64);
+        let _ = it.add(&[(number % 999) as f64]);
         it.distribution().inspect(|values| assert!((values.min..=values.max).contains(&values.quantile(0.3))));
     });
 }

@@ -131,7 +131,7 @@ fn run(value: &mut Value, name: &str, arguments: &[&str]) -> Vec<String> {
             it.list().into_iter().flat_map(|(item, count)| [text(item), count.to_string()]).collect()
         }
         (Value::TDigest(it), "ADD") => {
-            arguments.iter().for_each(|value| it.add(number(value)).unwrap());
+            arguments.iter().for_each(|value| it.add(&[number(value)]).unwrap());
             ok()
         }
         (Value::TDigest(it), _) => query(it, name, arguments),

@@ -18,6 +18,7 @@ mod scripting;
 mod search;
 mod server;
 mod set;
+mod sketch;
 mod sorted_set;
 mod stream;
 mod string;
@@ -44,6 +45,7 @@ pub static GROUPS: &[&[CommandSpec]] = &[
     search::ROWS,
     server::ROWS,
     set::ROWS,
+    sketch::ROWS,
     sorted_set::ROWS,
     stream::ROWS,
     string::ROWS,

@@ -61,6 +61,12 @@ pub enum EvictionResult {
     Failed,
 }
 
+/// Returns true if a new value of this size fits into `maxmemory`, possibly after evictions.
+pub fn has_room_for(engine: &Engine, config: &Config, bytes: u64) -> bool {
+    let may_evict = config.maxmemory_policy != MaxmemoryPolicy::Noeviction;
+    config.maxmemory == 0 || bytes + if may_evict { 0 } else { counted_bytes(engine) } <= config.maxmemory
+}
+
 /// Returns the memory that counts for `maxmemory`. Memory that will be freed soon and the buffers of replicas do not
 /// count.
 pub(in crate::engine) fn counted_bytes(engine: &Engine) -> u64 {

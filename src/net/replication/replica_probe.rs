@@ -33,13 +33,14 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
             let mut options = replica.options.lock();
             options.is_unchecked = true;
             // No RDB version shows whether a replica has a module.
-            options.rdb_content.missing.0 |= Feature::Json.bit() | Feature::Search.bit() | Feature::VectorSets.bit();
+            let of_modules = [Feature::Json, Feature::Search, Feature::VectorSets, Feature::Sketches];
+            options.rdb_content.missing.0 |= Features::from_iter(of_modules).0;
             drop(options);
             let (host, port) = replica.address();
             tracing::warn!(
                 "Cannot ask the replica {host}:{port} which commands it knows: {error}. After a write of newer data, it \
-                 needs a full sync, which an older Redis cannot load. JSON writes, indexes and vector sets are refused. \
-                 Let this server reach its port: check its bind and protected-mode."
+                 needs a full sync, which an older Redis cannot load. JSON writes, indexes, vector sets and sketches \
+                 are refused. Let this server reach its port: check its bind and protected-mode."
             );
         }
     }

@@ -5,7 +5,7 @@ use crate::base::random::Rng;
 use crate::rdb::RdbValue;
 use crate::rdb::payload;
 use crate::store::ValueType;
-use crate::types::testing::{add_item, change_item};
+use crate::types::testing::{add_item, change_item, create};
 
 /// A command with its arguments.
 pub type RequestWords = Vec<Vec<u8>>;
@@ -196,9 +196,11 @@ fn one_key_command(rng: &mut Rng) -> RequestWords {
 /// Each type prefers some keys, so that most of these writes succeed.
 fn write_of_any_type(rng: &mut Rng) -> RequestWords {
     let (key, text) = (key(rng), "t".repeat([1, 70, 3000][rng.below(3) as usize]));
-    let preferred = key.bytes().map(usize::from).sum::<usize>() + usize::from(one_in(rng, 10));
+    let preferred = key.bytes().filter(u8::is_ascii_alphanumeric).fold(0, |sum, byte| 4 * sum + usize::from(byte));
+    let value_type = ValueType::ALL[(preferred + usize::from(one_in(rng, 10))) % ValueType::ALL.len()];
     let row = if one_in(rng, 3) { change_item } else { add_item };
-    parse_request(&row(ValueType::ALL[preferred % ValueType::ALL.len()], &key, rng.below(6), &text))
+    let creation = create(value_type, &key, text.len()).filter(|_| one_in(rng, 3));
+    parse_request(&creation.unwrap_or_else(|| row(value_type, &key, rng.below(6), &text)))
 }
 
 fn all_keys_command(rng: &mut Rng) -> RequestWords {

@@ -12,6 +12,7 @@ use crate::rdb::{RdbValue, SavedKey};
 use crate::store::{EntryRef, ValueType};
 use crate::tool::cluster::client::Client;
 use crate::types::rebuild::{emit_rebuild_commands, emit_restore, emit_string_in_parts};
+use crate::types::sketch;
 use crate::types::vector_set::LOAD_COMMAND;
 
 const REQUEST_DIRECTIVE: &str = "client-query-buffer-limit";
@@ -104,6 +105,9 @@ impl Abilities {
         match self.part_bytes(entry.view()) {
             Some(part_bytes) => emit_string_in_parts(entry.view(), key, part_bytes, emit),
             None if entry.view().has_type(ValueType::VectorSet) && self.lacks(LOAD_COMMAND) => {
+                emit_restore(entry.view(), key, emit)
+            }
+            None if entry.view().value_type().is_sketch() && self.lacks(sketch::LOAD_COMMAND.as_bytes()) => {
                 emit_restore(entry.view(), key, emit)
             }
             None => emit_rebuild_commands(entry.view(), key, emit),

@@ -182,7 +182,7 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
         // The oracle has only vector sets.
         (b"MODULE", Reply::Array(ours), Reply::Array(_)) => {
-            ours.iter().map(|module| module.field("name").text()).eq(["ReJSON", "search", "vectorset"])
+            ours.iter().map(|module| module.field("name").text()).eq(["ReJSON", "search", "vectorset", "bf"])
         }
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {

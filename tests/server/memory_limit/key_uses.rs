@@ -79,7 +79,33 @@ const VECTOR_SET_READS: &str = "
     VCARD j; VDIM j; VEMB j 1; VGETATTR j 1; VINFO j; VISMEMBER j 1; VLINKS j 1; VRANDMEMBER j; VRANGE j - +;
     VSIM j ELE 1";
 
+/// For each sketch: the command that creates it, its writes, and its reads.
+const SKETCHES: [[&str; 3]; 5] = [
+    [
+        "BF.ADD j a",
+        "BF.ADD j b; BF.MADD j b; BF.INSERT j ITEMS b; BF.LOADCHUNK j 2 x",
+        "BF.CARD j; BF.DEBUG j; BF.EXISTS j a; BF.INFO j; BF.MEXISTS j a; BF.SCANDUMP j 0",
+    ],
+    [
+        "CF.ADD j a",
+        "CF.ADD j b; CF.ADDNX j b; CF.COMPACT j; CF.DEL j a; CF.INSERT j ITEMS b; CF.INSERTNX j ITEMS b; CF.LOADCHUNK j 2 x",
+        "CF.COUNT j a; CF.DEBUG j; CF.EXISTS j a; CF.INFO j; CF.MEXISTS j a; CF.SCANDUMP j 0",
+    ],
+    ["CMS.INITBYDIM j 9 2", "CMS.INCRBY j a 1; CMS.MERGE j 1 other", "CMS.INFO j; CMS.QUERY j a"],
+    ["TOPK.RESERVE j 3", "TOPK.ADD j a; TOPK.INCRBY j a 2", "TOPK.COUNT j a; TOPK.INFO j; TOPK.LIST j; TOPK.QUERY j a"],
+    [
+        "TDIGEST.CREATE j",
+        "TDIGEST.ADD j 1; TDIGEST.MERGE j 1 other; TDIGEST.RESET j",
+        "TDIGEST.BYRANK j 0; TDIGEST.BYREVRANK j 0; TDIGEST.CDF j 0; TDIGEST.INFO j; TDIGEST.MAX j; TDIGEST.MIN j;
+         TDIGEST.QUANTILE j 0; TDIGEST.RANK j 0; TDIGEST.REVRANK j 0; TDIGEST.TRIMMED_MEAN j 0 1",
+    ],
+];
+
 const NOT_COMPARED: &[(&str, &str)] = &[
+    ("bf.reserve", "fails for an existing key"),
+    ("cf.reserve", "fails for an existing key"),
+    ("cms.initbyprob", "fails for an existing key"),
+    ("sketch._load", "only logs and moves have it"),
     ("clusterscan", "its key is a cursor"),
     ("delifeq", "only Valkey has it"),
     ("evalsha", "finds keys as EVAL does"),
@@ -229,11 +255,19 @@ fn each_command_for_vector_sets_is_one_use_and_only_writes_count_for_lrm() {
     assert_one_use(&["EVAL", create, "0"], VECTOR_SET_WRITES, VECTOR_SET_READS);
 }
 
-/// The command `create` makes the key `j`.
+#[test]
+fn each_command_for_sketches_is_one_use_and_only_writes_count_for_lrm() {
+    for [create, writes, reads] in SKETCHES {
+        assert_one_use(&create.split(' ').collect::<Vec<_>>(), writes, reads);
+    }
+}
+
+/// The command `create` makes the key `j`. The key `other` is its copy.
 fn assert_one_use(create: &[&str], writes: &'static str, reads: &'static str) {
     let server = Server::start_with(&["--lfu-log-factor", "0", "--lfu-decay-time", "0"]);
     let mut client = server.client();
     client.command(create);
+    client.run("COPY j other");
     let payload = client.run("DUMP j");
     let mut clock_after = |call: &str, policy: &str, field: &str| {
         assert_eq!(client.command(&["CONFIG", "SET", "maxmemory-policy", policy]), Reply::ok());
@@ -269,6 +303,7 @@ fn each_command_with_keys_is_compared() {
         let has_call =
             [CALLS, JSON_WRITES, JSON_READS, SUGGESTION_WRITES, SUGGESTION_READS, VECTOR_SET_WRITES, VECTOR_SET_READS]
                 .into_iter()
+                .chain(SKETCHES.into_iter().flatten())
                 .flat_map(calls)
                 .any(|call| call.starts_with(&start));
         has_call == NOT_COMPARED.iter().any(|(other, _)| other == name)

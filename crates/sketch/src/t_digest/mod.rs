@@ -98,11 +98,11 @@ impl TDigest {
         self.merged_weight + self.waiting_weight
     }
 
-    /// The value must be finite.
-    pub fn add(&mut self, value: f64) -> Result<(), Error> {
-        check(value.is_finite())?;
-        self.check_weight(1.0)?;
-        self.push(Centroid { mean: value, weight: 1.0 });
+    /// The values must be finite.
+    pub fn add(&mut self, values: &[f64]) -> Result<(), Error> {
+        check(values.iter().all(|value| value.is_finite()))?;
+        self.check_weight(values.len() as f64)?;
+        values.iter().for_each(|value| self.push(Centroid { mean: *value, weight: 1.0 }));
         Ok(())
     }
 

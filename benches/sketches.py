@@ -1,0 +1,82 @@
+#!/usr/bin/env python3
+"""Measures filters and sketches beside Redis 8.8 with RedisBloom, and prints the table of docs/sketches.md.
+
+    python3 benches/sketches.py target/release/cairn-server MODULES    MODULES is a folder with redisbloom.so
+
+The servers have one core and no log, and take turns. Commands arrive in pipelines of 32. Both servers get the same
+commands, so their filters have the same bits.
+"""
+
+import argparse
+import statistics
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+from harness.pipelines import ask, batches, cpu_s, report
+from harness.server import Program, Server, pin_self, stop_all_at_exit
+
+REDIS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
+SERVER_CPU, LOAD_CPU = "0", "1"
+FIRST_PORT = 21960
+COMMANDS = 200_000
+SETUP = (
+    "BF.RESERVE bloom 0.01 100000000",
+    "CF.RESERVE cuckoo 100000000",
+    "CMS.INITBYPROB counts 0.00001 0.01",
+    "TOPK.RESERVE top 100 2000 7 0.925",
+    "TDIGEST.CREATE digest",
+)
+
+
+def items(random: Random, count: int = 1) -> str:
+    return " ".join(f"user:{random.randrange(1 << 40)}" for _ in range(count))
+
+
+def skewed(random: Random) -> str:
+    return f"page:{int(random.paretovariate(0.3))}"
+
+
+ROWS: dict[str, Callable[[Random], str]] = {
+    "BF.ADD": lambda random: f"BF.ADD bloom {items(random)}",
+    "BF.EXISTS": lambda random: f"BF.EXISTS bloom {items(random)}",
+    "BF.MADD with ten items": lambda random: f"BF.MADD bloom {items(random, 10)}",
+    "CF.ADD": lambda random: f"CF.ADD cuckoo {items(random)}",
+    "CMS.INCRBY": lambda random: f"CMS.INCRBY counts {skewed(random)} 1",
+    "TOPK.ADD": lambda random: f"TOPK.ADD top {skewed(random)}",
+    "TDIGEST.ADD": lambda random: f"TDIGEST.ADD digest {random.lognormvariate(3, 1):.3f}",
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("server", type=Path)
+    parser.add_argument("modules", type=Path)
+    parser.add_argument("--rounds", type=int, default=3)
+    arguments = parser.parse_args()
+    stop_all_at_exit()
+    pin_self(LOAD_CPU)
+    module = ("--loadmodule", str(arguments.modules.resolve() / "redisbloom.so"))
+    programs = (Program("Redis", str(REDIS), module), Program("Cairn", str(arguments.server.resolve())))
+    random = Random(1)
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        servers = [
+            stack.enter_context(Server(program, FIRST_PORT + number, SERVER_CPU, folder / str(number), 1))
+            for number, program in enumerate(programs)
+        ]
+        for server in servers:
+            for line in SETUP:
+                ask(server, *line.split())
+        print("| CPU time per command | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")
+        for name, make in ROWS.items():
+            # The first round warms up.
+            loads = (batches([make(random).split() for _ in range(COMMANDS)]) for _ in range(1 + arguments.rounds))
+            rounds = [[cpu_s(server, load) for server in servers] for load in loads][1:]
+            report(name, [1e6 * statistics.median(one) / COMMANDS for one in zip(*rounds, strict=True)], "µs")
+
+
+if __name__ == "__main__":
+    main()

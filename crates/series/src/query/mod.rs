@@ -1,0 +1,11 @@
+//! Reads of ranges. They change no series.
+
+mod aggregate;
+mod group;
+mod options;
+mod range;
+mod rows;
+
+pub use group::{Group, Member, group};
+pub use options::{AGGREGATORS_MAX, Aggregation, BUCKETS_MAX, BucketTimestamp, Query};
+pub use rows::Rows;

@@ -1,0 +1,114 @@
+//! The selection of the samples for a query.
+
+use std::ops::ControlFlow;
+
+use super::aggregate::Aggregating;
+use crate::storage::{Finder, Run};
+use crate::{BUCKETS_MAX, Direction, Error, Query, Rows, Sample, Series, TIMESTAMP_MAX, check};
+
+impl Series {
+    /// Returns the rows of a query. For LATEST, `latest` is [`crate::Rule::latest`] of the rule that writes to this
+    /// series. It counts only if it is newer than all samples.
+    pub fn range(&self, query: &Query, latest: Option<Sample>) -> Result<Rows, Error> {
+        query.check()?;
+        if self.bucket_count(query, latest) > BUCKETS_MAX {
+            return Err(Error::TooManyBuckets);
+        }
+        let (latest, mut rows) = (self.if_newest(latest), Rows::new(query.width()));
+        if query.count == 0 || query.from > query.to {
+            return Ok(rows);
+        }
+        if let Some(aggregation) = &query.aggregation {
+            let mut aggregating = Aggregating::new(query, aggregation, &self.samples, &mut rows);
+            if self.select(query, latest, |timestamps, values| aggregating.add(timestamps, values)).is_continue() {
+                let _ = aggregating.finish();
+            }
+        } else {
+            let _ = self.select(query, latest, |timestamps, values| {
+                let count = timestamps.len().min(query.count - rows.len());
+                rows.timestamps.extend_from_slice(&timestamps[..count]);
+                rows.values.extend_from_slice(&values[..count]);
+                if rows.len() == query.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+        }
+        Ok(rows)
+    }
+
+    /// Returns the rows of a series for [`crate::group`]. Fails if the query has several aggregators.
+    ///
+    /// Redis computes the buckets of a group forward, even for a query in reverse. That changes `first` and `last`.
+    pub fn range_for_group(&self, query: &Query, latest: Option<Sample>) -> Result<Rows, Error> {
+        check(query.width() == 1)?;
+        if query.direction == Direction::Forward || query.aggregation.is_none() {
+            return self.range(query, latest);
+        }
+        let mut rows =
+            self.range(&Query { direction: Direction::Forward, count: usize::MAX, ..query.clone() }, latest)?;
+        rows.reverse();
+        rows.truncate(query.count);
+        Ok(rows)
+    }
+
+    /// Returns the highest number of buckets that a query with EMPTY can give, times the number of its aggregators.
+    /// Returns 0 for other queries. It decodes nothing, so a caller can check the sum for many series first.
+    pub fn bucket_count(&self, query: &Query, latest: Option<Sample>) -> u64 {
+        let Some(aggregation) = query.aggregation.as_ref().filter(|it| it.reports_empty) else { return 0 };
+        let latest = self.if_newest(latest).map(|latest| latest.timestamp);
+        let Some(span) = self.samples.span().or(latest.map(|latest| latest..=latest)) else { return 0 };
+        let (from, to) = (query.from.max(*span.start()), query.to.min(latest.unwrap_or(*span.end())));
+        if from > to {
+            return 0;
+        }
+        let count = aggregation.buckets.index_of(to) - aggregation.buckets.index_of(from) + 1;
+        count.min(query.count as u64).saturating_mul(query.width() as u64)
+    }
+
+    fn if_newest(&self, sample: Option<Sample>) -> Option<Sample> {
+        let lowest = self.newest().map_or(0, |newest| newest.timestamp + 1);
+        sample.filter(|sample| (lowest..=TIMESTAMP_MAX).contains(&sample.timestamp))
+    }
+
+    /// Gives the samples that pass the filters to `visit`, in the direction of the query, until `visit` breaks.
+    fn select(
+        &self,
+        query: &Query,
+        latest: Option<Sample>,
+        mut visit: impl FnMut(&[u64], &[f64]) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let mut kept = Run::default();
+        let mut filter = |timestamps: &[u64], values: &[f64]| {
+            let Some(limits) = &query.values else { return visit(timestamps, values) };
+            kept.clear();
+            for (&timestamp, &value) in timestamps.iter().zip(values).filter(|(_, value)| limits.contains(value)) {
+                kept.push(Sample { timestamp, value });
+            }
+            visit(&kept.timestamps, &kept.values)
+        };
+        let span = query.from..=query.to;
+        let latest = latest.filter(|latest| span.contains(&latest.timestamp));
+
+        if let Some(wanted) = &query.timestamps {
+            let mut wanted: Vec<u64> = wanted.iter().copied().filter(|timestamp| span.contains(timestamp)).collect();
+            wanted.sort_unstable();
+            wanted.dedup();
+            if query.direction == Direction::Reverse {
+                wanted.reverse();
+            }
+            let mut finder = Finder::new(&self.samples);
+            let find = |timestamp| finder.get(timestamp).or(latest.filter(|latest| latest.timestamp == timestamp));
+            return wanted
+                .into_iter()
+                .filter_map(find)
+                .try_for_each(|sample| filter(&[sample.timestamp], &[sample.value]));
+        }
+
+        if let (Direction::Reverse, Some(latest)) = (query.direction, latest) {
+            filter(&[latest.timestamp], &[latest.value])?;
+        }
+        self.samples.scan(&span, query.direction, &mut filter)?;
+        if let (Direction::Forward, Some(latest)) = (query.direction, latest) {
+            filter(&[latest.timestamp], &[latest.value])?;
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,148 @@
+//! A compaction rule writes one sample for each bucket of its source to a destination.
+//!
+//! The bucket of the newest sample is *open*: the rule keeps its running state, and the destination lacks it.
+//! A sample in a later bucket closes it. After a late sample or a delete, the rule computes the affected buckets again.
+
+use std::ops::{ControlFlow, Range, RangeInclusive};
+use std::sync::Arc;
+
+use crate::accumulator::Accumulator;
+use crate::storage::{Finder, Samples};
+use crate::{Aggregator, Buckets, Direction, Sample};
+
+#[derive(Clone, Debug)]
+pub struct Rule {
+    pub(crate) destination: Arc<[u8]>,
+    pub(crate) buckets: Buckets,
+    /// `None` until a write reaches the rule, and while the source is empty.
+    pub(crate) open: Option<Range<u64>>,
+    pub(crate) accumulator: Accumulator,
+}
+
+/// An edit that the caller must give to [`crate::Series::apply`] of the series with the key `destination`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    pub destination: Arc<[u8]>,
+    pub edit: Edit,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Edit {
+    /// Adds the sample, or replaces the value at its timestamp.
+    Upsert(Sample),
+    Delete(RangeInclusive<u64>),
+}
+
+impl Rule {
+    pub(crate) fn new(destination: &[u8], aggregator: Aggregator, buckets: Buckets) -> Self {
+        Self { destination: destination.into(), buckets, open: None, accumulator: Accumulator::new(aggregator) }
+    }
+
+    pub fn destination(&self) -> &[u8] {
+        &self.destination
+    }
+
+    pub fn aggregator(&self) -> Aggregator {
+        self.accumulator.aggregator
+    }
+
+    pub fn buckets(&self) -> Buckets {
+        self.buckets
+    }
+
+    /// Returns the open bucket as a sample, for the option LATEST of the destination.
+    pub fn latest(&self) -> Option<Sample> {
+        self.open.as_ref().map(|open| Sample { timestamp: open.start, value: self.accumulator.value(open.end, None) })
+    }
+
+    /// Handles a sample that is newer than all others.
+    pub(crate) fn after_append(&mut self, sample: Sample, changes: &mut Vec<Change>) {
+        if let Some(closed) = self.open.take_if(|open| sample.timestamp >= open.end) {
+            if self.accumulator.has_samples {
+                let value = self.accumulator.value(closed.end, Some(sample));
+                changes.push(self.change(Edit::Upsert(Sample { timestamp: closed.start, value })));
+            }
+            self.accumulator.start_next_bucket();
+        }
+        let open = self.open.get_or_insert_with(|| self.buckets.around(sample.timestamp));
+        self.accumulator.add(open.start, &[sample.timestamp], &[sample.value]);
+    }
+
+    /// Handles a late sample or a new value. `samples` already has it.
+    pub(crate) fn after_upsert(&mut self, timestamp: u64, samples: &Samples, changes: &mut Vec<Change>) {
+        let bucket = self.buckets.around(timestamp);
+        if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {
+            self.reopen(samples);
+        } else {
+            changes.push(self.change(self.recompute(&bucket, samples)));
+        }
+    }
+
+    /// Handles a delete that `samples` already shows. `old_newest` is the highest timestamp before the delete.
+    pub(crate) fn after_delete(
+        &mut self,
+        span: &RangeInclusive<u64>,
+        old_newest: u64,
+        samples: &Samples,
+        changes: &mut Vec<Change>,
+    ) {
+        let [first, last, old_open] = [*span.start(), *span.end(), old_newest].map(|it| self.buckets.index_of(it));
+        let open = samples.last().map_or(0, |newest| self.buckets.index_of(newest.timestamp));
+
+        // Only the two outer buckets can still have samples.
+        if first < open {
+            changes.push(self.change(self.recompute(&self.buckets.get(first), samples)));
+            self.delete_buckets(first + 1..last.min(open), changes);
+        }
+        if first < last && last < open {
+            changes.push(self.change(self.recompute(&self.buckets.get(last), samples)));
+        }
+        if last >= old_open {
+            // If the open bucket has lost all samples, an earlier bucket opens again.
+            self.delete_buckets(open..old_open, changes);
+            self.reopen(samples);
+        }
+    }
+
+    fn change(&self, edit: Edit) -> Change {
+        Change { destination: Arc::clone(&self.destination), edit }
+    }
+
+    fn delete_buckets(&self, indexes: Range<u64>, changes: &mut Vec<Change>) {
+        if !indexes.is_empty() {
+            let span = self.buckets.get(indexes.start).start..=self.buckets.get(indexes.end - 1).start;
+            changes.push(self.change(Edit::Delete(span)));
+        }
+    }
+
+    /// Computes the open bucket again.
+    fn reopen(&mut self, samples: &Samples) {
+        self.open = samples.last().map(|newest| self.buckets.around(newest.timestamp));
+        self.accumulator = match &self.open {
+            Some(open) => self.accumulate(open, samples),
+            None => Accumulator::new(self.aggregator()),
+        };
+    }
+
+    /// Returns the edit that gives a closed bucket its current value.
+    fn recompute(&self, bucket: &Range<u64>, samples: &Samples) -> Edit {
+        let accumulator = self.accumulate(bucket, samples);
+        if !accumulator.has_samples {
+            return Edit::Delete(bucket.start..=bucket.start);
+        }
+        let neighbor = accumulator.uses_neighbors().then(|| Finder::new(samples).number_from(bucket.end)).flatten();
+        Edit::Upsert(Sample { timestamp: bucket.start, value: accumulator.value(bucket.end, neighbor) })
+    }
+
+    fn accumulate(&self, bucket: &Range<u64>, samples: &Samples) -> Accumulator {
+        let mut accumulator = Accumulator::new(self.aggregator());
+        if accumulator.uses_neighbors() {
+            accumulator.set_neighbor(Finder::new(samples).number_before(bucket.start));
+        }
+        let _ = samples.scan(&(bucket.start..=bucket.end - 1), Direction::Forward, |timestamps, values| {
+            accumulator.add(bucket.start, timestamps, values);
+            ControlFlow::Continue(())
+        });
+        accumulator
+    }
+}

@@ -1,0 +1,14 @@
+//! The samples of a series in memory.
+
+mod block;
+mod column;
+mod finder;
+mod run;
+mod samples;
+mod values;
+
+pub(crate) use block::Block;
+pub(crate) use finder::Finder;
+pub(crate) use run::Run;
+pub use samples::ChunkInfo;
+pub(crate) use samples::{Loader, Samples, TAIL_MAX};

@@ -1,0 +1,334 @@
+//! All samples of a series: sealed blocks, and then an open tail of raw samples. A *chunk* is a block or the tail.
+//!
+//! - Timestamps ascend through all chunks.
+//! - The tail has the newest sample. It is empty only if there are no samples.
+//! - Samples before the *floor* have expired. Only the first block can still hold some, and no method shows them.
+
+use std::collections::VecDeque;
+use std::ops::{ControlFlow, RangeInclusive};
+
+use super::block::BLOCK_MAX;
+use super::{Block, Run};
+use crate::{Direction, Error, Sample, TIMESTAMP_MAX, check};
+
+/// Limit for the number of samples in the tail.
+pub(crate) const TAIL_MAX: usize = 32;
+
+/// A block or the tail. The numbers of the first block can include expired samples.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChunkInfo {
+    pub first_timestamp: u64,
+    pub last_timestamp: u64,
+    pub sample_count: usize,
+    pub byte_count: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Samples {
+    blocks: VecDeque<Block>,
+    tail: Vec<Sample>,
+    floor: u64,
+    /// Sums over all blocks.
+    sealed_count: usize,
+    sealed_bytes: usize,
+}
+
+impl Samples {
+    pub(crate) fn last(&self) -> Option<Sample> {
+        self.tail.last().copied()
+    }
+
+    pub(crate) fn floor(&self) -> u64 {
+        self.floor
+    }
+
+    /// Returns a span that contains all samples. If samples have expired, it can begin before the oldest sample.
+    pub(crate) fn span(&self) -> Option<RangeInclusive<u64>> {
+        let last = self.last()?.timestamp;
+        Some(self.blocks.front().map_or(self.tail[0].timestamp, |block| block.first.max(self.floor))..=last)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        let partly_expired = self.blocks.front().filter(|block| block.first < self.floor);
+        self.sealed_count + self.tail.len() - partly_expired.map_or(0, |block| block.count - self.decoded(0).len())
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.sealed_bytes + self.blocks.capacity() * size_of::<Block>() + self.tail.capacity() * size_of::<Sample>()
+    }
+
+    pub(crate) fn blocks(&self) -> &VecDeque<Block> {
+        &self.blocks
+    }
+
+    pub(crate) fn tail(&self) -> &[Sample] {
+        &self.tail
+    }
+
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = ChunkInfo> {
+        let blocks = self.blocks.iter().map(|block| ChunkInfo {
+            first_timestamp: block.first,
+            last_timestamp: block.last,
+            sample_count: block.count,
+            byte_count: block.bytes().len(),
+        });
+        blocks.chain([ChunkInfo {
+            first_timestamp: self.tail.first().map_or(0, |sample| sample.timestamp),
+            last_timestamp: self.last().map_or(0, |sample| sample.timestamp),
+            sample_count: self.tail.len(),
+            byte_count: size_of_val(&self.tail[..]),
+        }])
+    }
+
+    /// Gives the samples of a span to `visit`, one chunk at a time, until `visit` breaks. No call is empty.
+    pub(crate) fn scan(
+        &self,
+        span: &RangeInclusive<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(&[u64], &[f64]) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let mut run = Run::default();
+        let mut visit_chunk = |chunk| {
+            self.decode(chunk, &mut run);
+            let indexes = run.indexes(span);
+            let (timestamps, values) = (&mut run.timestamps[indexes.clone()], &mut run.values[indexes]);
+            if direction == Direction::Reverse {
+                timestamps.reverse();
+                values.reverse();
+            }
+            if timestamps.is_empty() { ControlFlow::Continue(()) } else { visit(timestamps, values) }
+        };
+        let mut chunks = self.chunk_of(*span.start())..=self.chunk_of(*span.end());
+        match direction {
+            Direction::Forward => chunks.try_for_each(&mut visit_chunk),
+            Direction::Reverse => chunks.rev().try_for_each(&mut visit_chunk),
+        }
+    }
+
+    /// Appends a sample that is newer than all others.
+    pub(crate) fn push(&mut self, sample: Sample) {
+        debug_assert!(self.last().is_none_or(|last| last.timestamp < sample.timestamp));
+        if self.tail.len() == TAIL_MAX {
+            self.seal_tail();
+            self.tail = Vec::with_capacity(TAIL_MAX / 4);
+        }
+        self.tail.push(sample);
+    }
+
+    /// Inserts a sample that has not expired. If its timestamp has a value, `resolve` turns it into the new value.
+    pub(crate) fn upsert(
+        &mut self,
+        sample: Sample,
+        resolve: impl FnOnce(f64) -> Result<f64, Error>,
+    ) -> Result<(), Error> {
+        assert!(sample.timestamp >= self.floor);
+        let chunk = self.chunk_of(sample.timestamp);
+        if chunk < self.blocks.len() {
+            let mut run = self.decoded(chunk);
+            match run.timestamps.binary_search(&sample.timestamp) {
+                Ok(index) => run.values[index] = resolve(run.values[index])?,
+                Err(index) => {
+                    run.timestamps.insert(index, sample.timestamp);
+                    run.values.insert(index, sample.value);
+                }
+            }
+            self.replace(chunk, &run);
+            return Ok(());
+        }
+        match self.tail.binary_search_by_key(&sample.timestamp, |sample| sample.timestamp) {
+            Ok(index) => self.tail[index].value = resolve(self.tail[index].value)?,
+            Err(index) if index == self.tail.len() => self.push(sample),
+            Err(index) => {
+                let newest = self.tail.pop().expect("the index is within the tail");
+                self.tail.insert(index, sample);
+                self.push(newest);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the samples of a span, and returns their number.
+    pub(crate) fn delete(&mut self, span: &RangeInclusive<u64>) -> usize {
+        let old_length = self.tail.len();
+        self.tail.retain(|sample| !span.contains(&sample.timestamp));
+        let mut count = old_length - self.tail.len();
+
+        // The span cuts at most two blocks. The blocks between these two need no decoding.
+        let start = self.chunk_of(*span.start());
+        let end = self.blocks.partition_point(|block| block.first <= *span.end());
+        if start < end {
+            count += self.delete_in_block(end - 1, span);
+        }
+        if start + 1 < end {
+            count += self.remove_blocks(start + 1..end - 1);
+            count += self.delete_in_block(start, span);
+        }
+
+        if let (None, Some(chunk)) = (self.last(), self.blocks.len().checked_sub(1)) {
+            let mut run = self.decoded(chunk);
+            self.tail.extend(run.pop());
+            self.replace(chunk, &run);
+        }
+        count
+    }
+
+    /// Lets all samples expire that are more than `retention_ms` older than the newest sample. 0 means no limit.
+    pub(crate) fn expire(&mut self, retention_ms: u64) {
+        let floor = self.last().filter(|_| retention_ms > 0).map_or(0, |it| it.timestamp.saturating_sub(retention_ms));
+        if floor < self.floor && self.blocks.front().is_some_and(|block| block.first < self.floor) {
+            // Expired samples must not appear again.
+            self.replace(0, &self.decoded(0));
+        }
+        self.floor = floor;
+        if floor == 0 {
+            return;
+        }
+        if self.blocks.front().is_some_and(|block| block.last < floor) {
+            self.remove_blocks(0..self.chunk_of(floor));
+        }
+        if self.blocks.is_empty() {
+            self.tail.drain(..self.tail.partition_point(|sample| sample.timestamp < floor));
+        }
+    }
+
+    /// Inserts blocks between the other blocks and the tail. If they do not fit there, nothing changes.
+    pub(crate) fn load_blocks(&mut self, blocks: Vec<Block>) -> Result<(), Error> {
+        let mut previous = self.blocks.back();
+        for block in &blocks {
+            check(previous.is_none_or(|previous| previous.last < block.first) && block.last >= self.floor)?;
+            check(self.tail.first().is_some_and(|sample| block.last < sample.timestamp))?;
+            previous = Some(block);
+        }
+        blocks.into_iter().for_each(|block| self.insert_block(self.blocks.len(), block));
+        Ok(())
+    }
+
+    /// Returns the index of the first chunk that does not end before the timestamp. The tail has the highest index.
+    pub(super) fn chunk_of(&self, timestamp: u64) -> usize {
+        self.blocks.partition_point(|block| block.last < timestamp)
+    }
+
+    /// Replaces the content of `run` with the samples of a chunk.
+    pub(super) fn decode(&self, chunk: usize, run: &mut Run) {
+        run.clear();
+        match self.blocks.get(chunk) {
+            Some(block) => block.decode(run),
+            None => run.extend(&self.tail),
+        }
+        self.remove_expired(run);
+    }
+
+    fn decoded(&self, chunk: usize) -> Run {
+        let mut run = Run::default();
+        self.decode(chunk, &mut run);
+        run
+    }
+
+    fn remove_expired(&self, run: &mut Run) {
+        if run.timestamps.first().is_some_and(|first| *first < self.floor) {
+            run.remove(0..run.timestamps.partition_point(|timestamp| *timestamp < self.floor));
+        }
+    }
+
+    /// Makes one block of the last blocks and a copy of the tail.
+    /// A block joins if it is not larger than all that follows it.
+    fn seal_tail(&mut self) {
+        let (mut start, mut count) = (self.blocks.len(), self.tail.len());
+        while start > 0 && self.blocks[start - 1].count <= count.min(BLOCK_MAX - count) {
+            start -= 1;
+            count += self.blocks[start].count;
+        }
+        let mut run = Run { timestamps: Vec::with_capacity(count), values: Vec::with_capacity(count) };
+        self.blocks.range(start..).for_each(|block| block.decode(&mut run));
+        run.extend(&self.tail);
+        self.remove_expired(&mut run);
+        self.remove_blocks(start..self.blocks.len());
+        self.insert_run(start, &run);
+    }
+
+    fn delete_in_block(&mut self, chunk: usize, span: &RangeInclusive<u64>) -> usize {
+        let mut run = self.decoded(chunk);
+        let indexes = run.indexes(span);
+        let count = indexes.len();
+        if count > 0 {
+            run.remove(indexes);
+            self.replace(chunk, &run);
+        }
+        count
+    }
+
+    fn replace(&mut self, chunk: usize, run: &Run) {
+        self.remove_blocks(chunk..chunk + 1);
+        self.insert_run(chunk, run);
+    }
+
+    /// Inserts as few blocks as possible, with about equal sizes.
+    fn insert_run(&mut self, chunk: usize, run: &Run) {
+        if run.len() == 0 {
+            return;
+        }
+        let length = run.len().div_ceil(run.len().div_ceil(BLOCK_MAX));
+        for (offset, (timestamps, values)) in run.timestamps.chunks(length).zip(run.values.chunks(length)).enumerate() {
+            self.insert_block(chunk + offset, Block::new(timestamps, values));
+        }
+    }
+
+    fn insert_block(&mut self, chunk: usize, block: Block) {
+        if self.blocks.len() == self.blocks.capacity() {
+            // A block can be smaller than its place in this list, so doubling would waste too much.
+            self.blocks.reserve_exact(2 + self.blocks.len() / 4);
+        }
+        self.sealed_count += block.count;
+        self.sealed_bytes += block.heap_bytes();
+        self.blocks.insert(chunk, block);
+    }
+
+    /// Returns the number of samples in the removed blocks.
+    fn remove_blocks(&mut self, chunks: std::ops::Range<usize>) -> usize {
+        let old_count = self.sealed_count;
+        for block in self.blocks.drain(chunks) {
+            self.sealed_count -= block.count;
+            self.sealed_bytes -= block.heap_bytes();
+        }
+        if self.blocks.capacity() > 4 * self.blocks.len() + 16 {
+            self.blocks.shrink_to_fit();
+        }
+        old_count - self.sealed_count
+    }
+}
+
+/// Builds [`Samples`] from untrusted input. It encodes each sample only once.
+#[derive(Default)]
+pub(crate) struct Loader {
+    samples: Samples,
+    /// Samples that are not sealed yet. They include the newest sample.
+    pending: Run,
+}
+
+impl Loader {
+    /// Fails if the timestamp is too high, or not higher than the previous timestamp.
+    pub(crate) fn push(&mut self, sample: Sample) -> Result<(), Error> {
+        let is_newest = self.pending.timestamps.last().is_none_or(|last| *last < sample.timestamp);
+        check(is_newest && sample.timestamp <= TIMESTAMP_MAX)?;
+        if self.pending.len() == BLOCK_MAX {
+            self.seal_pending();
+        }
+        self.pending.push(sample);
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Samples {
+        if self.pending.len() <= TAIL_MAX {
+            self.pending.iter().for_each(|sample| self.samples.push(sample));
+        } else {
+            self.samples.tail.extend(self.pending.pop());
+            self.seal_pending();
+        }
+        self.samples
+    }
+
+    fn seal_pending(&mut self) {
+        self.samples.insert_run(self.samples.blocks.len(), &self.pending);
+        self.pending.clear();
+    }
+}

@@ -1,0 +1,372 @@
+//! Compares series with sorted maps, and checks their stored forms and their limits.
+
+mod support;
+
+use std::collections::BTreeMap;
+
+use cairn_series::{
+    Added, Aggregation, Aggregator, BUCKETS_MAX, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction,
+    DuplicatePolicy, Encoding, Error, Filter, Labels, Links, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
+    TIMESTAMP_MAX,
+};
+use support::{Stored, bits_of, fields_of, load, parts_of, rebuild};
+
+struct Random(u64);
+
+impl Random {
+    /// CAIRN_TEST_SEED sets the seed.
+    fn new() -> Self {
+        let seed = std::env::var("CAIRN_TEST_SEED").map_or(0, |seed| seed.parse().unwrap());
+        println!("seed {seed}");
+        Self(seed)
+    }
+
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let product = u128::from(self.0) * u128::from(self.0 ^ 0xe703_7ed1_a0b4_28db);
+        product as u64 ^ (product >> 64) as u64
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        self.next() % end
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as u64) as usize]
+    }
+
+    /// Each kind leads to another form of a column.
+    fn value(&mut self, kind: u64) -> f64 {
+        match kind % 8 {
+            0 => 7.0,
+            1 => (self.below(40) / 39 * self.below(1 << 30)) as f64,
+            2 => (4096 * self.below(100)) as f64,
+            3 => (self.below(20_000) as f64 - 10_000.0) / self.pick(&[1.0, 10.0, 1000.0]),
+            4 => self.below(1 << 20) as f64 / 1024.0,
+            5 => self.pick(&[0.0, -0.0, 1.5, f64::NAN, f64::INFINITY, f64::MAX, f64::MIN_POSITIVE, -1e19, 1e19]),
+            6 => f64::from_bits(self.next() >> (kind / 8 % 64)),
+            _ => f64::from_bits(self.next()),
+        }
+    }
+}
+
+fn add(series: &mut Series, timestamp: u64, value: f64) -> Vec<Change> {
+    match series.add(Sample { timestamp, value }, DuplicatePolicy::Last).unwrap() {
+        Added::Stored(changes) => changes,
+        Added::Ignored { .. } => Vec::new(),
+    }
+}
+
+fn series_of(samples: impl IntoIterator<Item = (u64, f64)>) -> Series {
+    let mut series = Series::new(Settings::default()).unwrap();
+    samples.into_iter().for_each(|(timestamp, value)| _ = add(&mut series, timestamp, value));
+    series
+}
+
+fn aggregated(aggregators: &[Aggregator], buckets: Buckets, reports_empty: bool) -> Query {
+    let (aggregators, timestamp) = (aggregators.to_vec(), BucketTimestamp::Start);
+    Query { aggregation: Some(Aggregation { aggregators, buckets, timestamp, reports_empty }), ..Query::default() }
+}
+
+fn all_bits(series: &Series) -> Vec<(u64, u64)> {
+    bits_of(series, &Query::default())
+}
+
+/// Returns a series with blocks, labels, a source, and an open bucket for each aggregator.
+fn full_series(random: &mut Random, encoding: Encoding) -> Series {
+    let labels = Labels::new([(&b"room"[..], &b"7"[..])]).unwrap();
+    let mut series = Series::new(Settings { encoding, labels, chunk_bytes: 128, ..Settings::default() }).unwrap();
+    series.set_source(Some(b"source"));
+    for aggregator in Aggregator::ALL {
+        series.add_rule(aggregator.name().as_bytes(), aggregator, Buckets::new(100, 7).unwrap()).unwrap();
+    }
+    (0..240).for_each(|step| _ = add(&mut series, 10 * step + random.below(4), random.value(1 + step / 64)));
+    series
+}
+
+/// Must not panic, whatever the series contains.
+fn exercise(mut series: Series) {
+    let newest = series.newest().map_or(0, |newest| newest.timestamp);
+    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX] {
+        let _ = series.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Sum);
+    }
+    let _ = series.delete(newest / 2, TIMESTAMP_MAX);
+    assert_eq!(all_bits(&series).len(), series.sample_count());
+    assert_eq!(all_bits(&rebuild(&series.head(), &parts_of(&series)).unwrap()), all_bits(&series));
+}
+
+#[test]
+fn a_series_equals_a_sorted_map() {
+    let mut random = Random::new();
+    for round in 0..24 {
+        let settings = Settings {
+            retention_ms: random.pick(&[0, 0, 100, 9000]),
+            encoding: random.pick(&[Encoding::Compressed, Encoding::Uncompressed]),
+            chunk_bytes: random.pick(&[48, 4096, 1 << 16]),
+            ..Settings::default()
+        };
+        let (mut series, mut model) = (Series::new(settings).unwrap(), BTreeMap::<u64, u64>::new());
+        let (kind, jitter) = (round + 8 * random.below(64), random.pick(&[1, 1, 5, 1 << 40]));
+        for step in 1..=6000 {
+            let newest = model.last_key_value().map_or(0, |(timestamp, _)| *timestamp);
+            let (earlier, retention_ms) =
+                (newest - random.below(newest / (1 + step % 9) + 1), series.settings().retention_ms);
+            let action = random.below(3000);
+            if action == 0 {
+                let retention_ms = random.pick(&[0, 4000, 20_000]);
+                series.alter(Settings { retention_ms, ..series.settings().clone() }).unwrap();
+            } else if action < 8 {
+                let to = earlier + random.pick(&[0, 30, 30, 900, 9000]);
+                assert_eq!(
+                    series.delete(earlier, to).unwrap().sample_count,
+                    model.extract_if(earlier..=to, |_, _| true).count()
+                );
+            } else {
+                let timestamp = if action < 150 { earlier } else { newest + 5 + random.below(jitter) };
+                let value = random.value(kind);
+                let added = series.add(Sample { timestamp, value }, DuplicatePolicy::Block);
+                if retention_ms > 0 && timestamp + retention_ms < newest {
+                    assert_eq!(added, Err(Error::Expired));
+                } else {
+                    assert_eq!(added.is_err(), model.contains_key(&timestamp));
+                    model.entry(timestamp).or_insert(value.to_bits());
+                }
+            }
+            if let (Some((&newest, _)), age @ 1..) = (model.last_key_value(), series.settings().retention_ms) {
+                model.extract_if(..newest.saturating_sub(age), |_, _| true).count();
+            }
+            if step % 500 == 0 {
+                check_against(&series, &model, &mut random);
+                series = rebuild(&series.head(), &parts_of(&series)).unwrap();
+            }
+        }
+    }
+}
+
+fn check_against(series: &Series, model: &BTreeMap<u64, u64>, random: &mut Random) {
+    let expected: Vec<_> = model.clone().into_iter().collect();
+    assert_eq!(all_bits(series), expected);
+    assert_eq!(series.sample_count(), expected.len());
+    assert_eq!(series.oldest().map(|oldest| oldest.timestamp), expected.first().map(|sample| sample.0));
+    assert_eq!(all_bits(&load(&fields_of(series, b"key", Links::Omit), RDB_VERSION).unwrap()), expected);
+
+    let end = expected.last().map_or(1, |sample| sample.0 + 9);
+    let (from, count) = (random.below(end), random.below(2000) as usize);
+    let to = from + random.below(end);
+    let query = Query { from, to, count, direction: Direction::Reverse, ..Query::default() };
+    assert!(bits_of(series, &query).into_iter().eq(model.range(from..=to).rev().take(count).map(|it| (*it.0, *it.1))));
+}
+
+#[test]
+fn buckets_equal_simple_sums_in_both_directions() {
+    let mut random = Random::new();
+    let samples: BTreeMap<u64, f64> = (0..5000).map(|_| (random.below(40_000), random.value(2))).collect();
+    let series = series_of(samples.clone());
+    for _ in 0..100 {
+        let (duration, alignment, from) =
+            (random.pick(&[1, 7, 100, 20_000]), random.below(50_000), random.below(30_000));
+        let (to, buckets) = (from + random.below(30_000), Buckets::new(duration, alignment).unwrap());
+        let mut expected = BTreeMap::new();
+        for (&timestamp, &value) in samples.range(from..=to) {
+            let offset = (timestamp as i64 - alignment as i64).rem_euclid(duration as i64) as u64;
+            let row = expected.entry(timestamp.saturating_sub(offset)).or_insert(vec![0.0; 3]);
+            *row = vec![row[0] + value, value.max(row[1]), row[2] + 1.0];
+        }
+        let mut expected: Vec<_> = expected.iter().map(|(start, row)| (*start, &row[..])).collect();
+        for direction in [Direction::Forward, Direction::Reverse] {
+            let query = aggregated(&[Aggregator::Sum, Aggregator::Max, Aggregator::Count], buckets, false);
+            let rows = series.range(&Query { from, to, direction, ..query }, None).unwrap();
+            assert_eq!(rows.iter().collect::<Vec<_>>(), expected);
+            expected.reverse();
+        }
+    }
+}
+
+#[test]
+fn an_empty_bucket_has_the_average_of_the_line_between_its_neighbors() {
+    let series = series_of([(3, 3.0), (40, f64::NAN), (71, 71.0), (200, 200.0)]);
+    for (from, to, alignment) in [(44, 65, 0), (50, 150, 7), (80, 999, 3), (81, 82, 9)] {
+        let query = aggregated(&[Aggregator::TimeWeightedAverage], Buckets::new(10, alignment).unwrap(), true);
+        let to_on_line = to.min(200);
+        let starts = (alignment..=to_on_line).step_by(10).filter(|start| start + 10 > from);
+        let middle = |start: u64| (start.max(from) + to_on_line.min(start + 10)) as f64 / 2.0;
+        let mut expected: Vec<_> = starts.map(|start| (start, middle(start).to_bits())).collect();
+        for direction in [Direction::Forward, Direction::Reverse] {
+            assert_eq!(bits_of(&series, &Query { from, to, direction, ..query.clone() }), expected);
+            expected.reverse();
+        }
+    }
+}
+
+/// A late sample changes the time-weighted average of the buckets beside it, but a rule leaves them as they are.
+#[test]
+fn a_destination_has_each_closed_bucket_of_its_source() {
+    let mut random = Random::new();
+    for aggregator in Aggregator::ALL.into_iter().filter(|it| *it != Aggregator::TimeWeightedAverage) {
+        let (mut source, mut destination) = (series_of([]), series_of([]));
+        let buckets = Buckets::new(1 + random.below(40), random.below(100)).unwrap();
+        source.add_rule(b"destination", aggregator, buckets).unwrap();
+        for _ in 0..600 {
+            let newest = source.newest().map_or(0, |newest| newest.timestamp);
+            let earlier = newest.saturating_sub(random.below(100));
+            let value = if random.below(4) == 0 { f64::NAN } else { random.value(3) };
+            let changes = match random.below(20) {
+                0 => source.delete(earlier, earlier + random.below(90)).unwrap().changes,
+                1..5 => add(&mut source, earlier, value),
+                _ => add(&mut source, newest + random.pick(&[1, 2, 9, 70]), value),
+            };
+            changes.iter().for_each(|change| destination.apply(&change.edit).unwrap());
+
+            let mut expected = bits_of(&source, &aggregated(&[aggregator], buckets, false));
+            let latest = source.rules()[0].latest();
+            if let Some(open) = expected.pop_if(|last| latest.is_some_and(|latest| latest.timestamp == last.0)) {
+                assert_eq!(open.1, latest.unwrap().value.to_bits());
+            }
+            assert_eq!(all_bits(&destination), expected, "{aggregator:?}");
+        }
+    }
+}
+
+#[test]
+fn a_loaded_series_goes_on_like_its_original() {
+    let mut original = full_series(&mut Random::new(), Encoding::Compressed);
+    let mut from_rdb = load(&fields_of(&original, b"key", Links::Keep), RDB_VERSION).unwrap();
+    let mut from_parts = rebuild(&original.head(), &parts_of(&original)).unwrap();
+    for timestamp in (2400..3000).step_by(3) {
+        let changes = add(&mut original, timestamp, 2.5);
+        assert_eq!(add(&mut from_rdb, timestamp, 2.5), changes);
+        assert_eq!(add(&mut from_parts, timestamp, 2.5), changes);
+    }
+    assert_eq!((from_parts.head(), parts_of(&from_parts)), (original.head(), parts_of(&original)));
+
+    let dumped = load(&fields_of(&original, b"key", Links::Omit), RDB_VERSION).unwrap();
+    assert!(dumped.rules().is_empty() && dumped.source().is_none() && dumped.settings() == original.settings());
+}
+
+#[test]
+fn older_versions_of_the_rdb_form_have_the_same_content() {
+    let mut series = series_of([]);
+    series.add_rule(b"sums", Aggregator::Sum, Buckets::new(10, 0).unwrap()).unwrap();
+    add(&mut series, 5, 1.5);
+    let newest = fields_of(&series, b"key", Links::Keep);
+    let version_8 = [&newest[..18], &newest[19..]].concat();
+    let version_7 = [&version_8[..9], &version_8[11..]].concat();
+    let version_6 = [&version_7[..17], &[Stored::Integer(0)], &version_7[17..]].concat();
+    for (version, fields) in [(8, version_8), (7, version_7), (6, version_6)] {
+        assert_eq!(fields_of(&load(&fields, version).unwrap(), b"key", Links::Keep), newest);
+    }
+    assert!(load(&newest, 5).is_err() && load(&newest, 10).is_err());
+}
+
+#[test]
+fn a_large_series_is_stored_in_bounded_steps_and_a_clone_stays_unchanged() {
+    let mut random = Random::new();
+    let mut series = series_of((0..20_000).map(|step| ((step << 48) + random.below(1 << 48), random.value(7))));
+    let (snapshot, expected) = (series.clone(), all_bits(&series));
+    assert_eq!(series.delete(1 << 50, 1 << 62).unwrap().sample_count, 16_380);
+    assert_eq!(all_bits(&snapshot), expected);
+
+    let parts = parts_of(&snapshot);
+    assert!(parts.iter().all(|part| part.len() < 17_000) && snapshot.head().len() < 1000);
+    assert!(rebuild(&snapshot.head(), &[parts[1].clone(), parts[0].clone()]).is_err());
+    assert!(rebuild(&series_of([]).head(), &parts).is_err());
+
+    let mut writer = RdbWriter::start(snapshot, b"key", Links::Omit, &mut |_| {});
+    assert_eq!(std::iter::from_fn(|| writer.step(&mut |_| {}).then_some(())).count(), 4);
+}
+
+#[test]
+fn memory_follows_the_content() {
+    let mut random = Random::new();
+    assert!(series_of((0..100).map(|step| (1000 * step, random.value(3)))).memory_bytes() < 1100);
+    let mut counter = series_of((0..50_000).map(|step| (1000 * step, (50 * step + random.below(8)) as f64)));
+    assert!((25_000..40_000).contains(&counter.memory_bytes()), "{}", counter.memory_bytes());
+    counter.alter(Settings { retention_ms: 1000, ..Settings::default() }).unwrap();
+    assert!(counter.memory_bytes() < 1100);
+}
+
+#[test]
+fn too_many_buckets_are_refused_and_the_highest_numbers_work() {
+    let series = series_of([(0, 1.0), (TIMESTAMP_MAX, 2.0)]);
+    let query = aggregated(&[Aggregator::Sum], Buckets::new(1, 0).unwrap(), true);
+    assert_eq!(series.range(&Query { to: BUCKETS_MAX, ..query.clone() }, None), Err(Error::TooManyBuckets));
+    assert_eq!(series.range(&Query { count: 3, ..query }, None).unwrap().len(), 3);
+    for (alignment, direction) in
+        [0, 1, TIMESTAMP_MAX].into_iter().zip([Direction::Reverse, Direction::Forward].repeat(2))
+    {
+        let query = aggregated(&Aggregator::ALL, Buckets::new(TIMESTAMP_MAX, alignment).unwrap(), true);
+        assert_eq!(series.range(&Query { direction, ..query }, None).unwrap().len(), 2);
+    }
+    let query = aggregated(&[Aggregator::Average], Buckets::new(10, 0).unwrap(), false);
+    assert_eq!(bits_of(&series_of([(1, 1e308), (2, 1e308)]), &query), [(0, 1e308_f64.to_bits())]);
+}
+
+#[test]
+fn a_rule_follows_its_renamed_destination() {
+    let (mut series, buckets) = (series_of([]), Buckets::new(10, 0).unwrap());
+    series.add_rule(b"a", Aggregator::Sum, buckets).unwrap();
+    series.add_rule(b"b", Aggregator::Max, buckets).unwrap();
+    assert_eq!(series.add_rule(b"a", Aggregator::Min, buckets), Err(Error::RuleExists));
+    assert!(series.rename_destination(b"a", b"b") && !series.rename_destination(b"a", b"b"));
+    assert_eq!((series.rules().len(), series.rule(b"b").unwrap().aggregator()), (1, Aggregator::Sum));
+    assert!(series.remove_rule(b"b") && !series.remove_rule(b"b"));
+}
+
+#[test]
+fn a_policy_names_its_destinations() {
+    let [plain, aligned] = CompactionPolicy::parse(b"std.p:10s:0m;TWA:2M:3d:1s").unwrap().rules[..] else { panic!() };
+    assert_eq!(plain.destination_key(b"k"), b"k_STD.P_10000");
+    assert_eq!((aligned.destination_key(b"k"), aligned.retention_ms), (b"k_TWA_120000_1000".to_vec(), 259_200_000));
+    let labels = |words: &[&str]| Labels::new(words.chunks(2).map(|pair| (pair[0].as_bytes(), pair[1].as_bytes())));
+    let expected = labels(&["a", "b", "aggregation", "TWA", "time_bucket", "120000"]);
+    assert_eq!(aligned.destination_labels(&labels(&["a", "b"]).unwrap()), expected.unwrap());
+    assert!([["a", ""], ["", "b"], ["a", "b,c"], ["a", "(b"]].iter().all(|words| labels(words).is_err()));
+    assert_eq!(CompactionPolicy::parse(b"max:99999999999999999d:1h"), Err(Error::Invalid));
+}
+
+fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
+    let at = random.below(bytes.len() as u64) as usize;
+    match random.below(8) {
+        0 => bytes.truncate(at),
+        1 => bytes.insert(at, 0xff),
+        2 => bytes[at] = random.next() as u8,
+        _ => bytes[at] ^= 1 << random.below(8),
+    }
+}
+
+#[test]
+fn damaged_stored_forms_give_an_error_or_a_working_series() {
+    let mut random = Random::new();
+    for encoding in [Encoding::Compressed, Encoding::Uncompressed] {
+        let series = full_series(&mut random, encoding);
+        let whole = fields_of(&series, b"key", Links::Keep);
+        assert!((0..whole.len()).all(|length| load(&whole[..length], RDB_VERSION).is_err()));
+        for round in 0..1500 {
+            let (mut head, mut parts, mut fields) = (series.head(), parts_of(&series), whole.clone());
+            damage(if round % 2 == 0 { &mut head } else { &mut parts[0] }, &mut random);
+            match &mut fields[random.below(whole.len() as u64) as usize] {
+                Stored::Text(text) => damage(text, &mut random),
+                Stored::Integer(bits) | Stored::Double(bits) => {
+                    *bits = random.pick(&[0, 1, *bits ^ 1, 1 << 40, TIMESTAMP_MAX, 1 << 63, u64::MAX]);
+                }
+            }
+            [rebuild(&head, &parts), load(&fields, RDB_VERSION)].into_iter().flatten().for_each(exercise);
+        }
+    }
+}
+
+#[test]
+fn damaged_texts_give_an_error_or_a_result() {
+    let mut random = Random::new();
+    for _ in 0..5000 {
+        let mut text = random.pick(&["a=b", "a!=(b,c)", "a=()", "a!=", "avg:1s:20d:5M;min:1m:0h"]).as_bytes().to_vec();
+        damage(&mut text, &mut random);
+        text.insert(random.below(text.len() as u64 + 1) as usize, random.pick(b"=!(),:;9"));
+        if let Ok(filter) = Filter::parse([&b"x=y"[..], &text]) {
+            assert!(!filter.matches(&Labels::default()));
+        }
+        if let Ok(policy) = CompactionPolicy::parse(&text) {
+            assert_eq!(CompactionPolicy::parse(policy.to_string().as_bytes()), Ok(policy));
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Filters and the other sketches. The crate `cairn-sketch` has their forms in memory and in RDB data.
+
+use std::io::{self, Read, Write};
+use std::marker::PhantomData;
+
+use cairn_sketch::{Bloom, Cells, CountMin, Cuckoo, Error, Field, Reader, Sketch, Source, TDigest, TopK};
+
+use super::features::Feature;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::RdbError;
+use super::rdb::format::RdbDialect;
+use super::rdb::module_data::{self, tag};
+use super::rdb::primitives::RdbEncoder;
+use super::rdb::value::{RdbValue, ValueBuffer};
+use super::rebuild::Rebuild;
+use super::redis_digest::RedisDigest;
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use crate::base::digest::Digest;
+use crate::base::memory::Gauge;
+use crate::base::number::DecimalText;
+use crate::store::EntryRef;
+use crate::store::sketch::{TypedSketch, sketch_of, sketch_value};
+use crate::store::value_reader::{Item, Snapshot, UnreadItems};
+
+/// The command that creates a sketch from its head, or fills a part of it. Only Cairn has it.
+pub const LOAD_COMMAND: &str = "SKETCH._LOAD";
+
+pub(super) struct SketchKind<S>(PhantomData<S>);
+pub(super) type BloomKind = SketchKind<Bloom>;
+pub(super) type CuckooKind = SketchKind<Cuckoo>;
+pub(super) type CountMinKind = SketchKind<CountMin>;
+pub(super) type TopKKind = SketchKind<TopK>;
+pub(super) type TDigestKind = SketchKind<TDigest>;
+
+const fn type_id<S: Sketch>() -> u64 {
+    module_data::id(S::NAME.as_bytes().first_chunk().expect("the name has nine characters"), S::VERSION)
+}
+
+/// Visits the form for Redis, so that a snapshot keeps the digest of a value.
+fn for_each_piece(sketch: &impl Sketch, mut visit: impl FnMut(&[u8])) {
+    sketch.write(Reader::Redis, &mut |field| match field {
+        Field::Integer(integer) => visit(&integer.to_le_bytes()),
+        Field::Double(double) => visit(&double.to_le_bytes()),
+        Field::Text(text) => visit(text),
+        Field::Cells(cells) => cells.pages().for_each(&mut visit),
+    });
+}
+
+impl<S: TypedSketch> ValueKind for SketchKind<S> {
+    const NAME: &'static str = S::NAME;
+    const RDB_FORMATS: &'static [RdbFormat] = &[RdbFormat::Module(type_id::<S>())];
+    const RDB_START: RdbStart = RdbStart::Head;
+
+    type Head = ();
+
+    fn encoding_name(_: EntryRef<'_>) -> &'static str {
+        "raw"
+    }
+
+    fn feature(_: EntryRef<'_>) -> Option<Feature> {
+        Some(Feature::Sketches)
+    }
+
+    fn is_empty(_: EntryRef<'_>) -> bool {
+        false
+    }
+
+    fn digest(entry: EntryRef<'_>, digest: &mut Digest) {
+        for_each_piece(sketch_of::<S>(entry), |piece| digest.add(piece));
+    }
+
+    /// Redis gives all values of this module one digest. Here the content counts.
+    fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
+        digest.add_type(5);
+        for_each_piece(sketch_of::<S>(entry), |piece| digest.add(piece));
+    }
+
+    fn read_rdb<'a, R: Read>(
+        source: &mut ChecksumReader<R>,
+        _: u8,
+        _: &'a mut ValueBuffer,
+    ) -> Result<RdbValue<'a>, RdbError> {
+        let mut fields = RdbFields { source, error: None };
+        let sketch = S::read(&mut fields).and_then(|sketch| fields.take(tag::END, |_| Ok(sketch)));
+        let what = |error| if error == Error::TooLarge { "a sketch that is too large" } else { "an invalid sketch" };
+        let sketch =
+            sketch.map_err(|error| fields.error.unwrap_or_else(|| fields.source.damaged_before(0, what(error))));
+        Ok(RdbValue::Decoded(sketch_value(sketch?)))
+    }
+
+    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+        module_data::VALUE
+    }
+
+    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, ()>)) {
+        let mut parts = Parts::new(sketch_of::<S>(entry), form);
+        visit(Part::Start(&(), 0));
+        while parts.read_next(&mut |item| visit(Part::Item(&(), item))) {}
+        visit(Part::End(&()));
+    }
+
+    fn begin_reading(entry: EntryRef<'_>, form: Form) -> ((), UnreadItems) {
+        ((), UnreadItems::snapshot(Parts::new(sketch_of::<S>(entry), form)))
+    }
+
+    fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, ()>) -> io::Result<()> {
+        match part {
+            Part::Start(..) => encoder.write_length(const { type_id::<S>() }),
+            Part::Item((), Item::Bytes(bytes)) => encoder.out.write_all(bytes),
+            Part::End(()) => encoder.write_length(tag::END),
+            Part::Whole(_) | Part::Item(..) => unreachable!("RDB data has only encoded items"),
+        }
+    }
+
+    /// RESTORE would lose the buffer of a t-digest, and would store each zero.
+    fn rebuild(part: Part<'_, ()>, out: &mut Rebuild<'_>) {
+        match part {
+            Part::Item((), Item::Command(name, arguments)) => {
+                out.emit(&[&[name.as_bytes(), out.key], arguments].concat())
+            }
+            Part::Start(..) | Part::End(()) => {}
+            Part::Whole(_) | Part::Item(..) => unreachable!("the items are commands"),
+        }
+    }
+}
+
+/// Reads the fields of a sketch, and keeps the error of the file.
+struct RdbFields<'s, R: Read> {
+    source: &'s mut ChecksumReader<R>,
+    error: Option<RdbError>,
+}
+
+impl<R: Read> RdbFields<'_, R> {
+    fn take<T>(
+        &mut self,
+        tag: u64,
+        read: impl FnOnce(&mut ChecksumReader<R>) -> Result<T, RdbError>,
+    ) -> Result<T, Error> {
+        let field = self.source.read_length().and_then(|found| (found == tag).then(|| read(self.source)).transpose());
+        field.map_err(|error| self.error = Some(error)).ok().flatten().ok_or(Error::Invalid)
+    }
+}
+
+impl<R: Read> Source for RdbFields<'_, R> {
+    fn integer(&mut self) -> Result<u64, Error> {
+        self.take(tag::UNSIGNED, ChecksumReader::read_length)
+    }
+
+    fn double(&mut self) -> Result<f64, Error> {
+        self.take(tag::DOUBLE, ChecksumReader::read_array).map(f64::from_le_bytes)
+    }
+
+    fn text(&mut self) -> Result<Vec<u8>, Error> {
+        let mut text = Vec::new();
+        self.take(tag::STRING, |source| source.read_string(&mut text)).map(|()| text)
+    }
+
+    fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
+        Some(self.text()?)
+            .filter(|text| text.len() == byte_count)
+            .map(|text| Cells::from_bytes(&text))
+            .ok_or(Error::Invalid)
+    }
+}
+
+/// Gives a sketch in steps: some bytes, and then the pages of some cells.
+struct Parts {
+    name: &'static str,
+    form: Form,
+    /// In reverse order. For commands, only the first step has bytes: the head.
+    steps: Vec<(Vec<u8>, Option<Cells>)>,
+    /// The offset of the next page in the cells of the current step.
+    page_offset: usize,
+    /// The size of the cells of the earlier steps.
+    done_bytes: usize,
+}
+
+impl Parts {
+    fn new<S: Sketch>(sketch: &S, form: Form) -> Parts {
+        let mut steps = Gauge::default().measure(|| match form {
+            Form::Rdb(_) => rdb_steps(sketch),
+            Form::Commands => {
+                let of_cells = sketch.cells().map(|cells| (Vec::new(), Some(cells.clone())));
+                [(sketch.head(), None)].into_iter().chain(of_cells).collect()
+            }
+        });
+        steps.reverse();
+        Parts { name: S::NAME, form, steps, page_offset: 0, done_bytes: 0 }
+    }
+}
+
+fn rdb_steps(sketch: &impl Sketch) -> Vec<(Vec<u8>, Option<Cells>)> {
+    let (mut steps, mut bytes) = (Vec::new(), Vec::new());
+    sketch.write(Reader::Redis, &mut |field| {
+        write_field(&mut RdbEncoder::new(&mut bytes, false), field).expect("a vector accepts all bytes");
+        if let Field::Cells(cells) = field {
+            steps.push((std::mem::take(&mut bytes), Some(cells.clone())));
+        }
+    });
+    steps.push((bytes, None));
+    steps
+}
+
+/// Leaves out the content of cells.
+fn write_field(encoder: &mut RdbEncoder<impl Write>, field: Field<'_>) -> io::Result<()> {
+    match field {
+        Field::Integer(integer) => encoder.write_length(tag::UNSIGNED).and_then(|()| encoder.write_length(integer)),
+        Field::Double(double) => {
+            encoder.write_length(tag::DOUBLE).and_then(|()| encoder.out.write_all(&double.to_le_bytes()))
+        }
+        Field::Text(text) => encoder.write_length(tag::STRING).and_then(|()| encoder.write_string(text)),
+        Field::Cells(cells) => {
+            encoder.write_length(tag::STRING).and_then(|()| encoder.write_length(cells.byte_count() as u64))
+        }
+    }
+}
+
+impl Snapshot for Parts {
+    fn read_next(&mut self, add: &mut dyn FnMut(Item<'_>)) -> bool {
+        let (bytes, cells) = self.steps.last().expect("a step is left");
+        let (name, offset) = (self.name.as_bytes(), DecimalText::new((self.done_bytes + self.page_offset) as i64));
+        let page = cells.as_ref().map_or(&[][..], |cells| cells.rest_of_page(self.page_offset));
+        match self.form {
+            Form::Rdb(_) if self.page_offset == 0 => {
+                [bytes, page].into_iter().for_each(|bytes| add(Item::Bytes(bytes)))
+            }
+            Form::Rdb(_) => add(Item::Bytes(page)),
+            Form::Commands if cells.is_none() => add(Item::Command(LOAD_COMMAND, &[name, bytes])),
+            // The head creates cells that are 0.
+            Form::Commands if page.iter().all(|byte| *byte == 0) => {}
+            Form::Commands => add(Item::Command(LOAD_COMMAND, &[name, offset.as_bytes(), page])),
+        }
+        self.page_offset += page.len();
+        if self.page_offset == cells.as_ref().map_or(0, Cells::byte_count) {
+            self.done_bytes += std::mem::take(&mut self.page_offset);
+            Gauge::default().measure(|| drop(self.steps.pop()));
+        }
+        !self.steps.is_empty()
+    }
+}
+
+impl Drop for Parts {
+    /// Frees the old pages outside of the reader's gauge, because they count as the memory of data.
+    fn drop(&mut self) {
+        Gauge::default().measure(|| self.steps = Vec::new());
+    }
+}
