@@ -30,6 +30,9 @@ const WIDE_DIVISOR: usize = 4;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;
 
+/// The id, the slot and the distance of some documents.
+type Distances = Vec<(u64, u16, f64)>;
+
 /// The value of a hash field, or a whole JSON document.
 #[derive(Clone, Copy)]
 pub enum Original<'a> {
@@ -75,7 +78,7 @@ impl Best {
         Best { count, found: BTreeMap::new(), compared: BTreeSet::new() }
     }
 
-    fn into_values(self) -> Vec<(u64, u16, f64)> {
+    fn into_values(self) -> Distances {
         self.found.into_iter().map(|((_, id), (slot, distance))| (id, slot, distance)).collect()
     }
 
@@ -198,7 +201,7 @@ impl Finder<'_, '_> {
         Ok(distance)
     }
 
-    fn within<E: From<QueryError>>(&self, radius: f64, read: VectorReader<'_, E>) -> Result<Vec<(u64, u16, f64)>, E> {
+    fn within<E: From<QueryError>>(&self, radius: f64, read: VectorReader<'_, E>) -> Result<Distances, E> {
         let (view, mut list, mut found) = (&self.vectors.view, Shortlist::for_range(radius), BTreeMap::new());
         let (is_valid, epsilon) = (self.clause.probe.is_valid(), self.clause.epsilon as f32);
         let has_walked =
@@ -217,7 +220,7 @@ impl Finder<'_, '_> {
         Ok(found.into_iter().map(|(id, (slot, distance))| (id, slot, distance)).collect())
     }
 
-    fn nearest<E: From<QueryError>>(&self, count: usize, read: VectorReader<'_, E>) -> Result<Vec<(u64, u16, f64)>, E> {
+    fn nearest<E: From<QueryError>>(&self, count: usize, read: VectorReader<'_, E>) -> Result<Distances, E> {
         let is_valid = self.clause.probe.is_valid();
         let match_count =
             self.sets.as_ref().map_or_else(|| self.snapshot.document_count(), |it| it.iter().map(Set::count).sum());
@@ -245,7 +248,7 @@ impl Finder<'_, '_> {
         root: &Step<'_>,
         count: usize,
         read: VectorReader<'_, E>,
-    ) -> Result<Option<Vec<(u64, u16, f64)>>, E> {
+    ) -> Result<Option<Distances>, E> {
         let (view, probe, must_stop) = (&self.vectors.view, &self.clause.probe, self.must_stop);
         let selector = |index| Selector { context: self.context, index };
         let mut selectors = (0..self.snapshot.parts.len()).map(selector);
