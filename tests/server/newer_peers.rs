@@ -33,6 +33,14 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
     const OWN: &[&str] = &[
         "aof-load-json-dialect",
         "aof-load-skip-errors",
+        "bf-error-rate", // from RedisBloom, like the next seven
+        "bf-expansion-factor",
+        "bf-initial-size",
+        "cf-bucket-size",
+        "cf-expansion-factor",
+        "cf-initial-size",
+        "cf-max-expansions",
+        "cf-max-iterations",
         "io-threads-do-reads", // from Redis 7
         "io-uring",
         "log-checkpoint-bytes",

@@ -137,9 +137,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
             let shared: Vec<Reply> = ours.iter().filter(|name| name.bytes() != b"script|show").cloned().collect();
             same_members(&shared, theirs)
         }
-        // The oracle runs without the modules for JSON and search.
+        // The oracle runs without the modules for JSON, search and sketches.
         (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
-            same_members(ours, &[&theirs[..], &[Reply::bulk("json"), Reply::bulk("search")]].concat())
+            let of_modules = ["json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest"].map(Reply::bulk);
+            same_members(ours, &[&theirs[..], &of_modules].concat())
         }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
