@@ -96,7 +96,8 @@ def top_k(random):
 def t_digest(random):
     """Redis changes the digest in a query. So the queries come last. With one value, some of them give NaN."""
     yield f"TDIGEST.CREATE COMPRESSION {random.choice([1, 5, 20, 100])}"
-    values = [number / 4 for number in random.sample(range(-999, 999), random.choice([2, 3, 9, 60, 250]))]
+    # No two centroids may have the same mean, because Redis sorts these in another order.
+    values = [round(random.uniform(-250, 250), 7) for _ in range(random.choice([2, 3, 9, 60, 250]))]
     yield f"TDIGEST.ADD {' '.join(map(str, values))}"
     probes = [*values[:4], min(values), max(values), *(random.randrange(-270, 270) for _ in range(6))]
     yield from (f"TDIGEST.{name} {' '.join(map(str, probes))}" for name in ("CDF", "RANK", "REVRANK"))
