@@ -235,7 +235,7 @@ section "General" {
     use_exit_on_panic: bool = false, "use-exit-on-panic", Bool, [MUTABLE HIDDEN], TEST_ONLY;
     /// A module to load, with its arguments.
     loadmodule: Vec<Vec<Vec<u8>>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
-        NoEffect("Cairn loads no modules, and has JSON built in. It ignores another module and its directives.");
+        NoEffect("Cairn loads no modules. It has JSON, search, vector sets and sketches, and ignores other modules.");
     /// Use the name Redis in replies and log messages.
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
         NoEffect("Cairn always gives the replies of Redis.");
@@ -611,19 +611,19 @@ section "Indexes" {
 }
 
 section "Filters" {
-    /// Share of false positives of a Bloom filter that is created without this option.
+    /// Share of false positives of a new Bloom filter, if the command gives no error rate.
     bf_error_rate: String = "0.01".into(), "bf-error-rate", Text(TextFormat::Share), [MUTABLE], Supported;
-    /// Number of items after which such a filter grows for the first time.
+    /// Number of items after which a new Bloom filter grows, if the command gives no capacity.
     bf_initial_size: u64 = 100, "bf-initial-size", Integer(1, 1 << 30), [MUTABLE], Supported;
-    /// Factor by which such a filter grows. 0 means that a full filter refuses new items.
+    /// Factor by which a new Bloom filter grows. 0 means that a full filter refuses new items.
     bf_expansion_factor: u64 = 2, "bf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
-    /// Capacity of a cuckoo filter that is created without this option.
+    /// Capacity of a new cuckoo filter, if the command gives none.
     cf_initial_size: u64 = 1024, "cf-initial-size", Integer(2, 1 << 30), [MUTABLE], Supported;
-    /// Items in each bucket of such a filter. Larger buckets fill better, and give more false positives.
+    /// Items in each bucket of a new cuckoo filter. Larger buckets fill better, and give more false positives.
     cf_bucket_size: u64 = 2, "cf-bucket-size", Integer(1, 255), [MUTABLE], Supported;
-    /// Number of items that such a filter moves to find a free place, before it grows.
+    /// Number of items that a new cuckoo filter moves to find a free place, before it grows.
     cf_max_iterations: u64 = 20, "cf-max-iterations", Integer(1, 65_535), [MUTABLE], Supported;
-    /// Factor by which such a filter grows. 0 means that a full filter refuses new items.
+    /// Factor by which a new cuckoo filter grows. 0 means that a full filter refuses new items.
     cf_expansion_factor: u64 = 1, "cf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
     /// A cuckoo filter with this many tables refuses new items.
     cf_max_expansions: u64 = 32, "cf-max-expansions", Integer(1, 65_536), [MUTABLE], Supported;
