@@ -12,7 +12,7 @@ import shutil
 import sys
 from functools import partial
 
-from servers import Client, Server, export_file, redis_stack_with_search, redis_with_search, wait_until
+from servers import Client, Server, export_file, follow, redis_stack_with_search, redis_with_search, wait_until
 
 DATA = """
 FT.CREATE gone SCHEMA a TEXT
@@ -170,11 +170,6 @@ def hybrid_replies(start):
         lines = [f"v SEARCH {search} PARAMS 2 v '\x01A\x01A'" for search in searches]
         found = [server.client.raw("FT.HYBRID", *shlex.split(line)).partition(b"+execution_time")[0] for line in lines]
         return [[sorted(row.split()) for row in reply.split(b"\n*")] for reply in found]
-
-
-def follow(replica, primary):
-    replica.client("REPLICAOF", "127.0.0.1", primary.port)
-    wait_until("the link is up", lambda: replica.client.info("master_link_status") == "up")
 
 
 def flush_other_database(primary):

@@ -142,3 +142,8 @@ def export_file(binary, data, peer_name, folder):
     """Writes a snapshot of the stopped Cairn in `data` to `folder`."""
     tool = Path(binary).with_name("cairn")
     subprocess.run([tool, "export", data, "--rdb", folder / "dump.rdb", "--for", peer_name], check=True)
+
+
+def follow(replica, primary):
+    replica.client("REPLICAOF", "127.0.0.1", primary.port)
+    wait_until("the link is up", lambda: replica.client.info("master_link_status") == "up")

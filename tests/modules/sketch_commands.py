@@ -8,9 +8,10 @@ import re
 import shutil
 import sys
 from functools import partial
+from math import isclose
 from random import Random
 
-from servers import Client, Server, export_file, redis_with_sketches, wait_until
+from servers import Client, Server, export_file, follow, redis_with_sketches
 from sketch_values import bloom, count_min, cuckoo, t_digest, top_k
 
 # The key `s` is a string.
@@ -59,7 +60,23 @@ BF.INFO i; BF.SCANDUMP i 1
 CF.SCANDUMP c 0; CF.SCANDUMP c 1
 """
 MEMORY_FIELDS = re.compile(rb"(\+Size|\+Memory usage)\r\n:\d+")
+DOUBLE = re.compile(rb"\$\d+\r\n(-?[\d.]+(?:e-?\d+)?)\r")
 WRITES = re.compile(r"\w+\.(RESERVE|INITBY\w+|CREATE|ADD|DEL|INCRBY)")
+
+
+def compare_known_differences(redis, cairn):
+    """Uses the keys that EDGES has made."""
+    expected, found = (client.raw("BF.SCANDUMP", "i", 0).split(b"\r\n", 3)[3] for client in (redis, cairn))
+    # A filter that never grows has an unused growth. Another logarithm changes the last bit of the bits per item.
+    assert (expected[:16], expected[20:52], expected[60:]) == (found[:16], found[20:52], found[60:])
+    assert (expected[16:20], found[16:20]) == (b"\3\0\0\0", b"\2\0\0\0")
+    assert abs(int.from_bytes(expected[52:60], "little") - int.from_bytes(found[52:60], "little")) <= 1
+    for arguments, in_redis, in_cairn in (
+        ((1, "y"), b"-ERR invalid offset", b"-ERR item exists"),
+        ((10, "y" * 9), b"-ERR invalid chunk", b"-ERR invalid offset"),
+    ):
+        assert redis.raw("BF.LOADCHUNK", "b", *arguments).startswith(in_redis)
+        assert cairn.raw("BF.LOADCHUNK", "b", *arguments).startswith(in_cairn)
 
 
 def compare_edges(start_redis, start_cairn):
@@ -72,6 +89,7 @@ def compare_edges(start_redis, start_cairn):
                 expected, found = (MEMORY_FIELDS.sub(rb"\1", client.raw(*line.split())) for client in clients)
                 different += [f"{line}\n  {expected}\n  {found}"] * (expected != found)
         assert not different, "\n".join(different)
+        compare_known_differences(redis.client, cairn.client)
     print(f"ok  {len(lines)} commands in both protocols", flush=True)
 
 
@@ -90,14 +108,14 @@ def random_commands(random):
 
 
 def answers(server, queries):
-    """Rounds each number to nine digits."""
-    replies = [server.client.raw(*query) for query in queries]
-    return [re.sub(rb"\$\d+\r\n(-?[\d.]+(e-?\d+)?)\r", lambda found: b"%.9g" % float(found[1]), it) for it in replies]
+    return [server.client.raw(*query) for query in queries]
 
 
-def follow(replica, primary):
-    replica.client("REPLICAOF", "127.0.0.1", primary.port)
-    wait_until("the link is up", lambda: replica.client.info("master_link_status") == "up")
+def is_same(one, other):
+    """Another order of the operations changes the last digits of a double."""
+    ours, theirs = (DOUBLE.split(reply) for reply in (one, other))
+    pairs = zip(ours[1::2], theirs[1::2], strict=True)
+    return ours[::2] == theirs[::2] and all(isclose(float(a), float(b), rel_tol=1e-11, abs_tol=1e-11) for a, b in pairs)
 
 
 def copy_by_chunks(source, target, family):
@@ -116,7 +134,7 @@ def move(what, start_source, start_target, export=None):
 
     def check(way, server):
         for query, wanted, found in zip(queries, expected, answers(server, queries), strict=True):
-            assert wanted == found, (what, way, seed, query[:20], wanted[:300], found[:300])
+            assert is_same(wanted, found), (what, way, seed, query[:20], wanted[:300], found[:300])
         assert "CRITICAL" not in server.log(), server.log()
         print(f"ok  {what}: {way}", flush=True)
 
