@@ -7,6 +7,11 @@ use crate::base::number::parse_i64;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
 
+/// Ignores the case of letters.
+pub fn is_word(argument: &[u8], word: &str) -> bool {
+    argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
 /// Parses a 64-bit integer.
 pub fn parse_integer(text: &[u8]) -> Result<i64, ReplyError> {
     parse_i64(text).ok_or(ReplyError::NotAnInteger)

@@ -9,7 +9,7 @@ use crate::Sample;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Curve {
     pub(crate) area: f64,
-    /// The last sample of the bucket. Before the first sample, it is the neighbor in an earlier bucket.
+    /// The last sample of the bucket. While the bucket is empty, this is the last sample of an earlier bucket.
     pub(crate) previous: Option<Sample>,
     /// True if the curve came from a neighbor.
     pub(crate) has_neighbor: bool,

@@ -68,7 +68,7 @@ impl Rule {
         self.accumulator.add(open.start, &[sample.timestamp], &[sample.value]);
     }
 
-    /// Handles a late sample or a new value. `samples` already has it.
+    /// Handles a late sample, or a new value for an old timestamp. `samples` already contains this change.
     pub(crate) fn after_upsert(&mut self, timestamp: u64, samples: &Samples, changes: &mut Vec<Change>) {
         let bucket = self.buckets.around(timestamp);
         if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {

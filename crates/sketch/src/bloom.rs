@@ -23,7 +23,7 @@ const NARROW_SEED: u32 = 0x9747_b28c;
 const ERROR_RATE_MAX: f64 = 0.25;
 /// The square of ln 2, with the rounding of Redis.
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
-/// The smallest error rate needs 1,075 hashes, and can be reached by as many layers.
+/// Limit for the hashes of a layer, and for the layers. The smallest error rate needs 1,075 hashes.
 const COUNT_MAX: u32 = 1100;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,7 @@ pub struct BloomLayer {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bloom {
-    /// There is at least one.
+    /// The list is never empty.
     layers: Vec<BloomLayer>,
     item_count: u64,
     options: u32,

@@ -1,4 +1,6 @@
-//! The pieces of SCANDUMP and LOADCHUNK. The header has the iterator 1. Each other chunk has the offset of its end, plus 1.
+//! The chunks of SCANDUMP and LOADCHUNK. Each chunk comes with a number, its *iterator*.
+//!
+//! The first chunk is the header, and its iterator is 1. For each other chunk, the iterator is its end offset plus 1.
 
 use crate::stored::locate;
 use crate::{Error, Room, Sketch};

@@ -29,8 +29,8 @@ impl CountMin {
         Ok(CountMin { width: narrow_width, depth: narrow_depth, total: 0, cells })
     }
 
-    /// Returns the width and the depth with which a count is too high by more than `error` times the total only with
-    /// this probability. Both numbers must be between 0 and 1.
+    /// Returns the width and the depth for an accuracy. `probability` is the chance that a count is too high by more
+    /// than `error` times the total. Both numbers must be between 0 and 1.
     pub fn size_for(error: f64, probability: f64) -> (u64, u64) {
         ((2.0 / error).ceil() as u64, (-libm::log2(probability)).ceil() as u64)
     }

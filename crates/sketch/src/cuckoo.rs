@@ -36,7 +36,7 @@ struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cuckoo {
     settings: CuckooSettings,
-    /// There is at least one. Each is at least as large as the one before it.
+    /// The list is never empty. A later table is never smaller than an earlier table.
     tables: Vec<Table>,
     item_count: u64,
     /// The removals since the last compaction.

@@ -4,8 +4,8 @@ use cairn_sketch::{Chunks, Cuckoo, CuckooSettings, Error, Sketch};
 
 use super::chunks::{load_chunk, write_chunk};
 use super::{
-    BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_word,
-    parse_in, read, reply_to_each, room, store, write_counts, wrong_arity,
+    BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
+    is_word, parse_in, read, reply_to_each, room, store, write_counts, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::config::Config;
@@ -74,8 +74,7 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 impl Addition<'_> {
     /// `capacity` is for a missing key. With `None`, the key must exist.
     fn run(self, cx: &mut Cx<'_>, capacity: Option<u64>) -> CommandResult {
-        let is_final = cx.keyspace.is_replay() || cx.session.has_final_writes();
-        let tables_max = if is_final { usize::MAX } else { cx.config().cf_max_expansions as usize };
+        let tables_max = if is_final(cx) { usize::MAX } else { cx.config().cf_max_expansions as usize };
         if !self.add_to_filter(cx, tables_max, false)? {
             let settings = default_settings(cx.config());
             create(cx, self.key, capacity.ok_or(NOT_FOUND)?.max(2 * u64::from(settings.bucket_size)), settings)?;
@@ -151,8 +150,7 @@ fn add_many(cx: &mut Cx<'_>, args: &[&[u8]], duplicates: Duplicates) -> CommandR
     const BAD_RANGE: &str = "Capacity must be in the range [cf-bucket-size * 2, 1073741824]";
     let (config, mut rest) = (cx.config(), &args[2..]);
     // A replay can have another bucket size, but it creates no filter here.
-    let capacity_min =
-        if cx.keyspace.is_replay() || cx.session.has_final_writes() { 0 } else { 2 * config.cf_bucket_size };
+    let capacity_min = if is_final(cx) { 0 } else { 2 * config.cf_bucket_size };
     let (mut capacity, mut may_create) = (config.cf_initial_size, true);
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {

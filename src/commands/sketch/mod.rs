@@ -16,6 +16,7 @@ use cairn_sketch::{Bloom, CountMin, Cuckoo, Error, Sketch, TDigest, TopK};
 
 use crate::base::double::parse_double;
 use crate::base::number::{parse_i64, parse_u64};
+use crate::commands::arguments::is_word;
 use crate::engine::CommandKeyspace;
 use crate::engine::memory::eviction::has_room_for;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
@@ -33,7 +34,7 @@ const UNKNOWN_ARGUMENT: ReplyError = ReplyError::new("Unknown argument received"
 const BAD_CAPACITY: &str = "Bad capacity";
 const CAPACITY_MAX: u64 = 1 << 30;
 const GROWTH_MAX: u64 = 1 << 15;
-/// The check of `maxmemory` before each command is enough for fewer bytes.
+/// Smaller allocations need no check here, because `maxmemory` is checked before each command.
 const CHECKED_BYTES_MIN: usize = 64 << 10;
 
 impl From<Error> for ReplyError {
@@ -46,10 +47,6 @@ impl From<Error> for ReplyError {
             Error::Overflow => "ERR a count would overflow",
         })
     }
-}
-
-fn is_word(argument: &[u8], word: &str) -> bool {
-    argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
 fn wrong_arity(args: &[&[u8]]) -> ReplyError {
@@ -72,10 +69,13 @@ fn parse_in(text: &[u8], range: RangeInclusive<u64>, errors: [&'static str; 2]) 
     u64::try_from(integer).ok().filter(|integer| range.contains(integer)).ok_or(ReplyError::new(errors[1]))
 }
 
-/// Writes that have succeeded elsewhere are never refused.
+/// Returns true if the write has succeeded before, in the log or on the primary. No limit may refuse it then.
+fn is_final(cx: &Cx<'_>) -> bool {
+    cx.keyspace.is_replay() || cx.session.has_final_writes()
+}
+
 fn room<'a>(cx: &Cx<'a>) -> impl Fn(usize) -> bool + use<'a> {
-    let (engine, config, is_final) =
-        (cx.engine(), cx.config(), cx.keyspace.is_replay() || cx.session.has_final_writes());
+    let (engine, config, is_final) = (cx.engine(), cx.config(), is_final(cx));
     move |bytes| is_final || bytes < CHECKED_BYTES_MIN || has_room_for(engine, config, bytes as u64)
 }
 

@@ -11,6 +11,7 @@ pub use self::search::vsim;
 pub use self::write::*;
 use crate::base::double::parse_double;
 use crate::base::number::parse_i64;
+use crate::commands::arguments::is_word;
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -21,10 +22,6 @@ const INVALID_EF: ReplyError = ReplyError::new("ERR invalid EF");
 
 fn read_set<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<Option<&'k VectorSet>, ReplyError> {
     Ok(cx.keyspace.read_collection(key, ValueType::VectorSet)?.map(vector_set_of))
-}
-
-fn is_word(argument: &[u8], word: &str) -> bool {
-    argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
 /// Parses an integer from 1 to `max`.

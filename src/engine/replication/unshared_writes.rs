@@ -49,7 +49,7 @@ pub struct UnsharedWrites {
     pub own_removals: OwnRemovals,
     /// The data directory, which has the files of discarded writes.
     directory: OnceLock<PathBuf>,
-    /// Held while such a file is written. Its holder then calls [`Engine::keep_saved_writes`] if that is due.
+    /// Held while such a file is written. If a promotion comes meanwhile, the holder renames the file.
     pub saving: Mutex<()>,
 }
 

@@ -100,7 +100,7 @@ impl Definition {
         if is_one_command { Ok(definition) } else { Err(Error::FieldNamedLikeOption) }
     }
 
-    /// Adds fields. If Redis accepts their arguments, they have its meaning.
+    /// Adds fields. Arguments that Redis accepts mean the same as in Redis.
     fn with_any_order(&self, fields: &[Vec<u8>]) -> Result<Definition, Error> {
         let (mut as_in_redis, mut in_any_order) = (Arguments(fields), Arguments(fields));
         self.clone().with_schema(&mut as_in_redis, Grammar::Redis).or_else(|first| {

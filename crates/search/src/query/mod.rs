@@ -109,7 +109,7 @@ impl Query {
         Query { root, clauses: Vec::new(), lists: Vec::new(), payload: Vec::new(), lists_terms: false }
     }
 
-    /// Makes tags mere filters, as in FT.HYBRID of Redis. An optional tag keeps its score.
+    /// Gives each tag the score 0, as FT.HYBRID does in Redis. An optional tag keeps its score.
     pub fn remove_scores_of_tags(&mut self) {
         self.root.remove_scores_of_tags();
     }

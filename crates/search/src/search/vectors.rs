@@ -25,7 +25,7 @@ const STEPS_PER_LOOKUP: usize = 2;
 const SCANNED_PER_LOOKUP: usize = 5;
 /// To list this many matches of a filter takes about as long as one step in the graph.
 const MATCHES_PER_STEP: usize = 8;
-/// A filter is wide if it may pass one of this many documents.
+/// A filter is wide if its estimated matches are at least the number of vectors divided by this.
 const WIDE_DIVISOR: usize = 4;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;

@@ -18,7 +18,7 @@ const SPARSE: u8 = 128;
 const ALL_ZERO: u8 = 64;
 /// A wider residual gets 64 bits. So one load of 8 bytes reads any residual.
 const PACKED_WIDTH_MAX: u32 = 57;
-/// Number of deltas whose median is the common delta.
+/// The common delta is the median of this many deltas.
 const PROBE_COUNT: usize = 15;
 /// Size of the widest group, and one more word.
 const WINDOW_BYTES: usize = 8 * GROUP_LENGTH + 8;

@@ -3,8 +3,8 @@
 //! The head alone gives a valid series with the newest samples. It stays valid while parts add older samples.
 //!
 //! ```text
-//! head  version (1 byte), the description of the RDB form 9 with the number of samples in the tail,
-//!       that number again, and the timestamp and the value of each of these samples
+//! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample
+//!       The description is that of `rdb.rs` in version 9. It counts only the samples in the tail.
 //!       An integer is a varint, a double has 8 little-endian bytes, and a text follows its length.
 //! part  one or more blocks, each after its length
 //! ```

@@ -1,4 +1,4 @@
-//! Stored forms as lists of fields.
+//! Writes a sketch to a list of fields, and loads it from such a list.
 #![allow(dead_code, reason = "each test program uses a part")]
 
 use cairn_sketch::{Cells, Error, Field, Reader, Sketch, Source};
