@@ -131,6 +131,29 @@ fn a_query_has_all_its_results_while_keys_are_deleted() {
 }
 
 #[test]
+fn a_query_has_all_its_results_while_its_hits_are_deleted_all_the_time() {
+    let (server, mut random) = (Server::start(), new_random());
+    let (mut client, lines, is_done) = (server.client(), writes(1200, &mut random), AtomicBool::new(false));
+    check(&mut client, CREATE);
+    send_all(&mut client, lines.iter().cloned());
+    std::thread::scope(|scope| {
+        let (_stop, mut writer) = (SetOnDrop(&is_done), server.client());
+        let (lines, is_done) = (&lines, &is_done);
+        scope.spawn(move || {
+            // At any time, 100 keys are missing.
+            for number in (0..1200).cycle().take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                check(&mut writer, &format!("DEL d:{}\n{}", (number + 100) % 1200, lines[number]));
+            }
+        });
+        for vector in (0..10).map(|_| format!("PARAMS 2 v {} DIALECT 2 TIMEOUT 0", word(&mut random))) {
+            let rows = client.run(&format!(r#"FT.AGGREGATE i "*=>[KNN 500 @v $v]" LOAD 1 t {vector}"#));
+            let hits = client.run(&format!(r#"FT.SEARCH i "*=>[KNN 500 @v $v]" NOCONTENT LIMIT 0 500 {vector}"#));
+            assert_eq!([rows.items().len(), hits.items().len()], [501, 501]);
+        }
+    });
+}
+
+#[test]
 fn a_restart_takes_the_saved_graph_and_survives_a_damaged_one() {
     let (directory, mut random) = (DataDirectory::new(), new_random());
     let mut server = Server::start_with_defaults(&directory);

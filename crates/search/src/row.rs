@@ -22,7 +22,7 @@ use crate::text::Language;
 const BYTES_MAX: usize = 64 << 20;
 
 /// A reusable buffer for the indexed values of one key. Reading a key replaces the content.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Row {
     pub(crate) values: Vec<u8>,
     /// The numbers of the VECTOR fields that have values, each with its vectors.

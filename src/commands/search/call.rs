@@ -26,8 +26,6 @@ use crate::resp::{Protocol, ReplyError, ReplyWriter};
 pub(super) const WORKER_NANOS_MAX: u64 = 500_000;
 /// After its timeout, a query with partial results has this time to finish them.
 pub(super) const FINISH_MS: u64 = 1000;
-/// A KNN query begins again if one of its hits was deleted. This is the limit for such repetitions.
-const REPEATS_MAX: u8 = 20;
 
 /// FT.SEARCH index query [option ...]
 pub fn search(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -166,7 +164,7 @@ pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,
     is_cut: Cell<bool>,
-    repeat_count: Cell<u8>,
+    has_lost_hit: Cell<bool>,
 }
 
 impl Deadline {
@@ -193,10 +191,13 @@ impl Deadline {
         is_first
     }
 
-    /// Counts one repetition of a KNN query. Returns false after too many, or after a timeout.
-    pub fn try_repeat(&self) -> bool {
-        self.repeat_count.update(|count| count.saturating_add(1));
-        self.repeat_count.get() <= REPEATS_MAX && !self.is_cut()
+    /// Notes that a KNN query has lost a hit. Returns true if it must begin again, which it does only once.
+    pub fn note_lost_hit(&self) -> bool {
+        !self.has_lost_hit.replace(true) && !self.is_cut()
+    }
+
+    pub fn has_lost_hit(&self) -> bool {
+        self.has_lost_hit.get()
     }
 
     pub fn is_cut(&self) -> bool {

@@ -2,9 +2,12 @@
 //!
 //! The search reads the snapshot without locks. Then the slot of a hit is locked to read its key. If the document has
 //! changed meanwhile, it is tested again. So each hit in a reply matches the query.
+//!
+//! A query for the nearest vectors has no spare hits. If it loses one, it begins again. Then it copies each key when it
+//! compares its vector, and takes the reply from the copies. So the second scan cannot lose a hit.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cairn_search::{
@@ -12,7 +15,8 @@ use cairn_search::{
 };
 
 use super::call::{Call, Deadline, Runner};
-use super::content::Document;
+use super::content::{Document, REPLY_BYTES_MAX};
+use super::hits::REPLY_TOO_LARGE;
 use super::matches::{self, Stop};
 use super::selection::Selection;
 use crate::base::key_slot::SlotId;
@@ -22,7 +26,7 @@ use crate::cluster::coverage::{Assignment, Layout, Remainder};
 use crate::engine::Engine;
 use crate::engine::search::rows::read_row;
 use crate::engine::search::{LiveIndex, SlotAccess};
-use crate::store::{DbRef, EntryRef};
+use crate::store::{DbRef, Entry, EntryRef};
 
 /// On a worker, the limit for the size of a request, of a value, and of the new documents to invert.
 pub(super) const WORKER_BYTES_MAX: usize = 32 << 10;
@@ -38,6 +42,14 @@ struct Scope<'a> {
     slots: SlotSet,
 }
 
+/// A key that matched the query when the copy was made.
+struct KeyCopy {
+    entry: Entry,
+    now_ms: u64,
+    /// The row of the key, if it has changed since the snapshot.
+    new_row: Option<Row>,
+}
+
 pub(super) struct Scan<'a> {
     pub call: &'a Call,
     pub snapshot: &'a Snapshot,
@@ -51,6 +63,8 @@ pub(super) struct Scan<'a> {
     scope: Option<Box<Scope<'a>>>,
     /// In a cluster, the hits whose keys were gone.
     missing_keys: RefCell<BTreeSet<Vec<u8>>>,
+    /// By the id of the document.
+    copies: BTreeMap<u64, KeyCopy>,
 }
 
 impl Scan<'_> {
@@ -98,12 +112,13 @@ impl Scan<'_> {
             selection,
             scope,
             missing_keys,
+            copies: BTreeMap::new(),
         };
         if scan.query.has_vectors() {
-            scan.query.lists = scan.find_vectors(&scan.query, access)?;
+            (scan.query.lists, scan.copies) = scan.find_vectors(&scan.query, access)?;
         }
         if let Some((mut vector_query, part)) = vector_query.zip(selection.vector_part.as_ref()) {
-            vector_query.lists = scan.find_vectors(&vector_query, access)?;
+            (vector_query.lists, scan.copies) = scan.find_vectors(&vector_query, access)?;
             let (queries, scorer) = ((&scan.query, &vector_query), Some(selection.scorer()));
             scan.query =
                 scan.with_options(|it| snapshot.unite_best(queries, part.window, &SearchOptions { scorer, ..it }))?;
@@ -205,6 +220,8 @@ impl Scan<'_> {
     ) -> Result<Option<R>, Stop> {
         if (self.must_stop)() {
             return Err(Stop::Interrupted);
+        } else if let Some(copy) = self.copies.get(&hit.id) {
+            return Ok(Some(read(copy.entry.view())));
         }
         let hash = self.engine.keyspace.hasher().hash(hit.key);
         access.read(slot_id(hit.slot), |db: DbRef<'_>| match db.find(hash, hit.key).map(|at| db.entry(at)) {
@@ -213,10 +230,10 @@ impl Scan<'_> {
         })?
     }
 
-    /// Is called for a hit that no longer matches. A query for the nearest vectors has no spare hits, so it begins again.
+    /// Is called for a hit that no longer matches.
     fn drop_hit<R>(&self, hit: &Hit<'_>) -> Result<Option<R>, Stop> {
         let has_count = self.query.nearest().is_some() || self.selection.vector_part.is_some();
-        if has_count && !self.may_have_moved(hit) && self.deadline.try_repeat() {
+        if has_count && !self.may_have_moved(hit) && self.deadline.note_lost_hit() {
             Err(Stop::Outdated)
         } else {
             Ok(None)
@@ -229,18 +246,62 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns the documents for the vector clauses of a query. After a timeout that the user accepts, there are none.
-    fn find_vectors(&self, query: &Query, access: &mut SlotAccess<'_, '_>) -> Result<Vec<DocumentList>, Stop> {
-        let now_ms = clock::unix_ms();
+    /// Returns the documents for the vector clauses of a query, and the copies of keys.
+    /// After a timeout that the user accepts, there are no documents.
+    fn find_vectors(
+        &self,
+        query: &Query,
+        access: &mut SlotAccess<'_, '_>,
+    ) -> Result<(Vec<DocumentList>, BTreeMap<u64, KeyCopy>), Stop> {
+        let (now_ms, mut copies, mut copied_bytes) = (clock::unix_ms(), BTreeMap::new(), 0);
         let mut read = |hit: &Hit<'_>, field: &Field, compare: &mut dyn FnMut(Original<'_>)| {
-            let visit = |entry: EntryRef<'_>| Document::of(entry, now_ms).map(|it| it.visit_original(field, compare));
-            if self.read_key(hit, access, visit)?.is_none() {
-                self.note_missing(hit);
+            let mut visit = |entry: EntryRef<'_>| {
+                Document::of(entry, now_ms).into_iter().for_each(|it| it.visit_original(field, compare));
+            };
+            if !self.deadline.has_lost_hit() {
+                self.read_key(hit, access, visit)?.unwrap_or_else(|| self.note_missing(hit));
+            } else if let Some(copy) = self.copy_if_matching(query, hit, access, now_ms)? {
+                visit(copy.entry.view());
+                copied_bytes += copy.entry.view().memory_bytes();
+                copies.insert(hit.id, copy);
             }
-            Ok(())
+            if copied_bytes > REPLY_BYTES_MAX { Err(REPLY_TOO_LARGE.into()) } else { Ok(()) }
         };
         let lists = self.with_options(|options| self.snapshot.find_vectors(query, &options, &mut read));
-        Ok(self.unless_late(lists)?.unwrap_or_default())
+        Ok((self.unless_late(lists)?.unwrap_or_default(), copies))
+    }
+
+    fn copy_if_matching(
+        &self,
+        query: &Query,
+        hit: &Hit<'_>,
+        access: &mut SlotAccess<'_, '_>,
+        now_ms: u64,
+    ) -> Result<Option<KeyCopy>, Stop> {
+        let copy = |entry: EntryRef<'_>| {
+            let new_row = self.new_row(hit, entry, now_ms)?;
+            Some(KeyCopy { entry: entry.clone_with_key(hit.key, 0), now_ms, new_row })
+        };
+        let Some(copy) = self.read_key(hit, access, copy)? else {
+            self.note_missing(hit);
+            return Ok(None);
+        };
+        let Some(copy) = copy else { return Ok(None) };
+        Ok(self.still_matches(query, copy.new_row.as_ref())?.then_some(copy))
+    }
+
+    /// Returns the row of a key that has changed since the snapshot. The outer `None` means that it has left the index.
+    /// The slot must be locked.
+    fn new_row(&self, hit: &Hit<'_>, entry: EntryRef<'_>, now_ms: u64) -> Option<Option<Row>> {
+        match self.live.has_document(slot_id(hit.slot), hit.key, hit.id) {
+            true => Some(None),
+            false => read_row(self.definition(), entry, now_ms).ok()?.map(Some),
+        }
+    }
+
+    fn still_matches(&self, query: &Query, new_row: Option<&Row>) -> Result<bool, Stop> {
+        let test = |row| query.matches(self.definition(), row, random::below(u64::MAX), self.must_stop);
+        Ok(new_row.map_or(Ok(true), test)?)
     }
 
     /// Calls `read` with the value of a hit. Returns `None` if the key no longer matches; `read` may have run by then.
@@ -251,13 +312,14 @@ impl Scan<'_> {
         access: &mut SlotAccess<'_, '_>,
         mut read: impl FnMut(Document<'_>) -> R,
     ) -> Result<Option<(R, Option<Row>)>, Stop> {
+        if let Some(KeyCopy { entry, now_ms, new_row }) = self.copies.get(&hit.id) {
+            let document = Document::of(entry.view(), *now_ms);
+            return Ok(self.read_key(hit, access, |_| document.map(|it| (read(it), new_row.clone())))?.flatten());
+        }
         let found = self.read_key(hit, access, |entry| {
             let now_ms = clock::unix_ms();
             let document = Document::of(entry, now_ms)?;
-            let new_row = match self.live.has_document(slot_id(hit.slot), hit.key, hit.id) {
-                true => None,
-                false => Some(read_row(self.definition(), entry, now_ms).ok()??),
-            };
+            let new_row = self.new_row(hit, entry, now_ms)?;
             let copy = document.cheap_copy();
             Some((new_row, copy.is_none().then(|| read(document)), copy))
         })?;
@@ -265,9 +327,7 @@ impl Scan<'_> {
             self.note_missing(hit);
         }
         let Some((new_row, result, copy)) = found.flatten() else { return self.drop_hit(hit) };
-        if let Some(row) = &new_row
-            && !self.query.matches(self.definition(), row, random::below(u64::MAX), self.must_stop)?
-        {
+        if !self.still_matches(&self.query, new_row.as_ref())? {
             return self.drop_hit(hit);
         }
         Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))).map(|result| (result, new_row)))

@@ -230,7 +230,7 @@ impl Query {
         let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop };
         let (mut query, id) = (self.bare(), index.id_of(0, b"").expect("the document was added"));
         // The lists of FT.HYBRID have no clauses.
-        query.lists = vec![DocumentList { values: vec![(id, 0, 0.0)] }; self.lists.len()];
+        query.lists = vec![DocumentList { values: vec![(id, 0, 0.0)] }; self.lists.len().max(self.clauses.len())];
         for (list, clause) in query.lists.iter_mut().zip(&self.clauses) {
             let is_near = |distance| !matches!(clause.wanted, Wanted::Within(radius) if distance > radius || f64::is_nan(distance));
             list.values.retain(|_| clause.probe.distance(row.vectors_of(clause.field)).is_some_and(is_near));
