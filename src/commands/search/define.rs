@@ -8,7 +8,7 @@ use cairn_search::{Change, Definition, DefinitionError, Definitions, Dictionary,
 
 use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
-use super::matches::all_keys;
+use super::matches::keys_up_to;
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::key_slot::SlotId;
@@ -126,7 +126,7 @@ fn run(
         if plan.changes.iter().any(|(_, item)| item.as_ref().is_some_and(Item::needs_redis_8)) {
             engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
         }
-        plan.purged.iter().try_for_each(|name| remove_keys(cx, args, name))?;
+        plan.purged.iter().try_for_each(|name| remove_keys(cx, args, name, u64::MAX))?;
         if layout.is_some() {
             merge_indexes(
                 cx,
@@ -308,8 +308,10 @@ impl Planner {
     }
 
     fn remove(&self, indexes: &Definitions, args: &[&[u8]], by_default: Keys) -> Outcome {
+        let is_temporary = indexes.find(args[1]).is_some_and(|index| index.definition.idle_seconds_max.is_some());
         let keys = match &args[2..] {
             // redis-py sends an empty argument in place of the option.
+            [] | [b""] if is_temporary => Keys::Remove,
             [] | [b""] => by_default,
             [word] if word.eq_ignore_ascii_case(b"DD") => Keys::Remove,
             [word] if word.eq_ignore_ascii_case(b"KEEPDOCS") || word.eq_ignore_ascii_case(b"_FORCEKEEPDOCS") => {
@@ -370,10 +372,10 @@ impl Planner {
     }
 }
 
-/// Removes the keys of an index, unless the user may not remove one of them.
-pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> CommandResult {
+/// Removes the keys of the documents up to an id, unless the user may not remove one of them.
+pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8], last_id: u64) -> CommandResult {
     require_indexed_keys(cx)?;
-    let keys = all_keys(cx, &cx.engine().indexes.find(name).ok_or(NO_INDEX)?)?;
+    let keys = keys_up_to(cx, &cx.engine().indexes.find(name).ok_or(NO_INDEX)?, last_id)?;
     let allowed = AllowedKeys::of_call(cx.session, cx.command, args, WRITE);
     if allowed.is_some_and(|allowed| !keys.iter().all(|key| allowed.contains(key, WRITE))) {
         return Err(NO_PERMISSION_FOR_KEY);

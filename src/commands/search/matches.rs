@@ -110,8 +110,8 @@ pub(super) fn snapshot(
     if live.is_closed() { Err(Stop::Outdated) } else { Ok(snapshot) }
 }
 
-/// Returns all keys of an index, except the hidden ones of a move. The command must hold all slots.
-pub(super) fn all_keys(cx: &mut Cx<'_>, live: &Arc<LiveIndex>) -> Result<Vec<Vec<u8>>, ReplyError> {
+/// Returns the keys of the documents up to an id, except the hidden ones of a move. The command must hold all slots.
+pub(super) fn keys_up_to(cx: &mut Cx<'_>, live: &Arc<LiveIndex>, last_id: u64) -> Result<Vec<Vec<u8>>, ReplyError> {
     index_own_writes(cx);
     let (engine, never) = (cx.engine(), &|| false);
     let mut access = SlotAccess::Command(&mut cx.keyspace.slots);
@@ -126,6 +126,6 @@ pub(super) fn all_keys(cx: &mut Cx<'_>, live: &Arc<LiveIndex>) -> Result<Vec<Vec
     let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: never };
     let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
     let matches = snapshot.matches(&query, &options)?;
-    let keys = matches.iter().map(|found| found.key()).filter(|key| !hidden.contains(SlotId::of_key(key)));
-    Ok(keys.map(<[u8]>::to_vec).collect())
+    let keys = matches.iter().filter(|found| found.id() <= last_id).map(|found| found.key());
+    Ok(keys.filter(|key| !hidden.contains(SlotId::of_key(key))).map(<[u8]>::to_vec).collect())
 }

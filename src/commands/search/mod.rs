@@ -32,7 +32,9 @@ use cairn_search::{DefinitionError, QueryError};
 pub use call::{aggregate, hybrid, search, spell_check, tag_values};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use cluster::testing::read_as_each_message;
-pub use cluster::{shard_commit, shard_definitions, shard_info, shard_merge, shard_prepare, shard_purge, shard_query};
+pub use cluster::{
+    shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
+};
 pub use config::config;
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,

@@ -95,6 +95,11 @@ pub static ROWS: &[CommandSpec] = &[
                 "Returns the definitions with their versions.",
                 "O(N), N: indexes",
             ),
+            of_shard("expiring", 4, NO_MULTI, search::shard_expiring).doc(
+                "2.0.0",
+                "Announces the removal of a temporary index.",
+                "O(1)",
+            ),
             of_shard("info", 3, NO_MULTI, search::shard_info).doc(
                 "2.0.0",
                 "Returns the figures of this shard.",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cairn_search::{Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics};
+use cairn_search::{Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics, Version};
 use parking_lot::Mutex;
 
 use super::graphs::Graphs;
@@ -45,6 +45,8 @@ pub struct LiveIndex {
     last_use_ms: AtomicU64,
     /// True while a thread tries to remove this temporary index on all shards.
     pub is_being_removed: AtomicBool,
+    /// The ballot of the last attempt to remove this temporary index, and the id of its last document at that time.
+    expiry: Mutex<Option<(Version, u64)>>,
     failures: Mutex<Failures>,
     /// The number of finished queries on this node, and their time.
     pub query_count: SharedCounter,
@@ -88,6 +90,7 @@ impl LiveIndex {
             stale_mark_count: AtomicU64::new(0),
             last_use_ms: AtomicU64::new(clock::steady_ms()),
             is_being_removed: AtomicBool::new(false),
+            expiry: Mutex::default(),
             failures: Mutex::default(),
             query_count: SharedCounter::default(),
             query_nanos: SharedCounter::default(),
@@ -153,6 +156,16 @@ impl LiveIndex {
     /// Returns true for a temporary index that has been idle on this node for its TEMPORARY seconds.
     pub fn is_idle(&self) -> bool {
         self.definition().idle_seconds_max.is_some_and(|seconds| self.idle_ms() >= 1000 * seconds)
+    }
+
+    /// Notes that the present documents expire, if the change with this ballot removes the index.
+    pub fn announce_expiry(&self, ballot: Version) {
+        *self.expiry.lock() = Some((ballot, self.index.last_id()));
+    }
+
+    /// Returns the ballot of the last announcement, and the id of the last document that expires with it.
+    pub fn announced_expiry(&self) -> Option<(Version, u64)> {
+        *self.expiry.lock()
     }
 
     /// Stops following the keys. Schedules a last job, so that a pool thread usually frees the memory.

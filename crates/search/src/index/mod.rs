@@ -127,6 +127,11 @@ impl Index {
         partition.put(key, row, fingerprint, new_id).max(of_vectors)
     }
 
+    /// Each later document has a higher id.
+    pub fn last_id(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
+    }
+
     /// Returns the id of the present document of a key. It changes with each change of the indexed values.
     pub fn id_of(&self, slot: u16, key: &[u8]) -> Option<u64> {
         let key = self.key_ref(slot, key);

@@ -132,6 +132,10 @@ impl<'s> Match<'s> {
         self.segment.key(self.document)
     }
 
+    pub fn id(self) -> u64 {
+        self.segment.id(self.document)
+    }
+
     pub(crate) fn hit(self) -> Hit<'s> {
         let (id, slot) = self.age();
         Hit { slot, key: self.key(), id, score: self.score, sort_value: SortValue::Missing }

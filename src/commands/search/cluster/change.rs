@@ -79,22 +79,21 @@ fn check_and_purge(
     }
     let Some(name) = &plan.purged else { return Ok(()) };
     exchange::update(engine, reports, newest).into_values().collect::<Result<(), _>>()?;
-    let purge = || {
+    let ask_each = |subcommand: &[u8]| {
         let ballot = exchange::encode_ballot(ballot);
-        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[b"PURGE", &ballot, name]));
+        let send = |node: &NodeId| (*node, engine.ask_shard(*node, &[subcommand, &ballot, name]));
         let pending: Vec<_> = reports.keys().map(send).collect();
         pending.into_iter().map(|(node, wait)| wait(&|| engine.seems_failed(node)).map(drop)).collect::<Vec<_>>()
     };
+    let purge = || ask_each(b"PURGE");
+    if plan.is_expiry {
+        ask_each(b"EXPIRING").into_iter().collect::<Result<(), _>>()?;
+    }
     // A second round is needed, because a key can move to a shard that is already done.
     let first = purge();
     if plan.is_expiry && first.iter().any(Result::is_ok) {
-        // The index must not stay with a part of its keys. A shard that was too late keeps its keys.
+        // The index must not stay with a part of its keys. A late shard removes its keys together with the index.
         purge();
-        if let Some(error) = first.into_iter().find_map(Result::err) {
-            let (name, reason) = (String::from_utf8_lossy(name), ReplyError::from(error));
-            let reason = String::from_utf8_lossy(reason.bytes());
-            tracing::warn!("Some keys of the temporary index {name} stay after its removal: {reason}");
-        }
         return Ok(());
     }
     // The index stays until all its keys are gone. So after an error, the user can repeat the command.

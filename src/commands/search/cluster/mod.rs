@@ -12,5 +12,5 @@ pub mod testing;
 pub(super) use self::change::change_on_all_shards;
 pub(super) use self::coordinator::{coordinate, known_definitions};
 pub use self::shard::{
-    shard_commit, shard_definitions, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
+    shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
 };

@@ -8,6 +8,7 @@ use super::messages::{Question, ShardAnswer};
 use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
+use crate::commands::search::NO_INDEX;
 use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
 use crate::commands::search::define::remove_keys;
 use crate::commands::search::info::State;
@@ -70,7 +71,7 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !promise.finish(ballot) {
         return Err(OTHER_CHANGE);
     }
-    merge_indexes(cx, &definitions)?;
+    merge(cx, args, &definitions)?;
     cx.reply.bulk(b"");
     Ok(())
 }
@@ -78,23 +79,49 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// FT._SHARD MERGE definitions
 pub fn shard_merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
-    merge_indexes(cx, &Definitions::decode(args[2]).ok_or(DAMAGED_MESSAGE)?)?;
+    merge(cx, args, &Definitions::decode(args[2]).ok_or(DAMAGED_MESSAGE)?)?;
+    cx.reply.bulk(b"");
+    Ok(())
+}
+
+/// If the definitions remove an expired index, first removes the keys that a PURGE has not reached in time.
+fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandResult {
+    let newer = definitions.newer_than(&cx.engine().catalog.current().indexes);
+    for live in cx.engine().indexes.all().iter() {
+        if let Some((ballot, last_id)) = live.announced_expiry()
+            && newer.version(&ItemName::Index(live.name.clone())) == Some(ballot)
+            && !cx.session.has_final_writes()
+        {
+            remove_keys(cx, args, &live.name, last_id)?;
+        }
+    }
+    merge_indexes(cx, &newer)
+}
+
+/// FT._SHARD EXPIRING ballot index: if this change removes the index, its present keys must go with it.
+pub fn shard_expiring(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let ballot = promised_ballot(cx, args)?;
+    cx.engine().indexes.find(args[3]).ok_or(NO_INDEX)?.announce_expiry(ballot);
     cx.reply.bulk(b"");
     Ok(())
 }
 
 /// FT._SHARD PURGE ballot index: removes the keys of an index.
 pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    check_caller(cx, args)?;
-    let (indexes, ballot) = (&cx.engine().indexes, Decoder::read_all(args[2], Version::decode).ok_or(DAMAGED_MESSAGE)?);
-    // After another change, the name can belong to a new index. A temporary index can be in use again.
-    if !indexes.shards.promise.lock().is_held_by(ballot, clock::steady_ms()) {
-        return Err(TOO_LATE);
-    }
-    remove_keys(cx, args, args[3])?;
-    indexes.shards.promise.lock().request(ballot, clock::steady_ms());
+    let ballot = promised_ballot(cx, args)?;
+    remove_keys(cx, args, args[3], u64::MAX)?;
+    cx.engine().indexes.shards.promise.lock().request(ballot, clock::steady_ms());
     cx.reply.bulk(b"");
     Ok(())
+}
+
+/// Returns the ballot of a command, if it still has the promise of this node.
+fn promised_ballot(cx: &Cx<'_>, args: &[&[u8]]) -> Result<Version, ReplyError> {
+    check_caller(cx, args)?;
+    let ballot = Decoder::read_all(args[2], Version::decode).ok_or(DAMAGED_MESSAGE)?;
+    // After another change, the name can belong to a new index. A temporary index can be in use again.
+    let is_held = cx.engine().indexes.shards.promise.lock().is_held_by(ballot, clock::steady_ms());
+    is_held.then_some(ballot).ok_or(TOO_LATE)
 }
 
 /// FT._SHARD INFO index

@@ -6,6 +6,7 @@ use cairn_search::Version;
 
 use super::{IN_USE, remove_idle_indexes, remove_on_all_shards};
 use crate::base::clock;
+use crate::base::key_slot::SlotId;
 use crate::cluster::ports::ClientAddress;
 use crate::cluster::{Action, ClusterState, Settings};
 use crate::engine::Engine;
@@ -14,11 +15,13 @@ use crate::engine::cluster::bus_outbox::Wake;
 use crate::engine::search::exchange::encode_ballot;
 use crate::engine::search::shards::{PendingReply, ShardError, ShardLinks};
 use crate::execution::CommandResult;
+use crate::execution::replay::Replayer;
 use crate::execution::testing::TestServer;
 use crate::resp::ReplyError;
 use crate::resp::parser::{self, RequestLimits};
 
 const IDLE_MS: u64 = 60_000;
+const NEW_KEY: &[u8] = b"{foo}new";
 /// The port of a node is this number plus its place in [`NODES`].
 const FIRST_PORT: u16 = 7000;
 
@@ -45,6 +48,9 @@ impl ShardLinks for Network {
         if PAUSE_BEFORE.get().is_some_and(|(subcommand, node)| subcommand.as_bytes() == args[1] && node == at) {
             PAUSE_BEFORE.set(None);
             use_second_shard_during_a_pause();
+            if args[1] != b"PREPARE" {
+                add_key_to_second_shard();
+            }
         }
         let reply = match NODES.with_borrow_mut(|nodes| nodes.get_mut(at).map(|node| node.call(&args))).as_deref() {
             None => Err(ShardError::Unavailable("Background threads reach no node".into())),
@@ -95,6 +101,12 @@ fn use_second_shard_during_a_pause() {
     NODES.with_borrow(|nodes| nodes[1].engine.indexes.find(b"i").unwrap().note_use());
 }
 
+/// A client could not do this, because the cluster has no bus and is therefore down.
+fn add_key_to_second_shard() {
+    let mut replayer = Replayer::new(NODES.with_borrow(|nodes| nodes[1].engine.clone()));
+    replayer.replay_command(SlotId::of_key(NEW_KEY), 0, 0, &[b"HSET", NEW_KEY, b"n", b"1"]).unwrap();
+}
+
 fn remove_from_first_node() -> CommandResult {
     let engine = NODES.with_borrow(|nodes| nodes[0].engine.clone());
     remove_on_all_shards(&engine, &engine.indexes.find(b"i").unwrap())
@@ -127,13 +139,23 @@ fn a_primary_that_wakes_up_keeps_the_keys_of_an_index_that_another_shard_has_use
 }
 
 #[test]
-fn after_a_pause_the_index_stays_with_all_its_keys_or_it_is_removed() {
-    for (node, is_removed, expected) in [(0, false, [(1, 1), (1, 1)]), (1, true, [(0, 0), (0, 1)])] {
+fn after_a_pause_the_index_stays_with_all_its_keys_or_goes_with_them() {
+    // The second shard gets a new key during the pause, which must stay.
+    let (stays, goes) = ([(1, 1), (1, 2)], [(0, 0), (0, 1)]);
+    for (pause, expected) in [(("EXPIRING", 1), stays), (("PURGE", 0), stays), (("PURGE", 1), goes)] {
         start_cluster();
         pass_time(IDLE_MS);
-        PAUSE_BEFORE.set(Some(("PURGE", node)));
-        assert_eq!((remove_from_first_node().is_ok(), counts_of_nodes()), (is_removed, expected.to_vec()));
-        NODES.take();
+        PAUSE_BEFORE.set(Some(pause));
+        assert_eq!((remove_from_first_node().is_ok(), counts_of_nodes()), (expected == goes, expected.to_vec()));
+        assert!(NODES.take()[1].run("KEYS *").contains("new"));
+    }
+}
+
+#[test]
+fn a_temporary_index_is_dropped_with_its_keys() {
+    for (command, key_count) in [("FT.DROPINDEX i", 0), ("FT.DROP i KEEPDOCS", 1)] {
+        let mut server = server_with(&["a"]);
+        assert_eq!((server.run(command).as_str(), counts(&mut server)), ("+OK\r\n", (0, key_count)));
     }
 }
 
