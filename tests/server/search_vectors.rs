@@ -154,6 +154,27 @@ fn a_query_has_all_its_results_while_its_hits_are_deleted_all_the_time() {
 }
 
 #[test]
+fn a_hybrid_query_tests_a_changed_key_against_its_filter() {
+    let (server, is_done) = (Server::start(), AtomicBool::new(false));
+    let mut client = server.client();
+    check(&mut client, "FT.CREATE i SCHEMA t TAG v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2");
+    check(&mut client, "HSET near t wanted v a\nHSET far t wanted v z");
+    std::thread::scope(|scope| {
+        let (_stop, mut writer, is_done) = (SetOnDrop(&is_done), server.client(), &is_done);
+        scope.spawn(move || {
+            while !is_done.load(Ordering::Relaxed) {
+                check(&mut writer, "HSET near t other\nHSET near t wanted");
+            }
+        });
+        for _ in 0..1000 {
+            let reply =
+                client.run("FT.HYBRID i SEARCH @t:{no} VSIM @v $v KNN 2 K 1 FILTER @t:{wanted} LOAD 1 @t PARAMS 2 v a");
+            assert!(format!("{reply:?}").contains("wanted"), "{reply:?}");
+        }
+    });
+}
+
+#[test]
 fn a_restart_takes_the_saved_graph_and_survives_a_damaged_one() {
     let (directory, mut random) = (DataDirectory::new(), new_random());
     let mut server = Server::start_with_defaults(&directory);

@@ -65,6 +65,8 @@ pub(super) struct Scan<'a> {
     missing_keys: RefCell<BTreeSet<Vec<u8>>>,
     /// By the id of the document.
     copies: BTreeMap<u64, KeyCopy>,
+    /// For FT.HYBRID, the two queries that have found the lists of `query`.
+    united: Vec<Query>,
 }
 
 impl Scan<'_> {
@@ -113,6 +115,7 @@ impl Scan<'_> {
             scope,
             missing_keys,
             copies: BTreeMap::new(),
+            united: Vec::new(),
         };
         if scan.query.has_vectors() {
             (scan.query.lists, scan.copies) = scan.find_vectors(&scan.query, access)?;
@@ -120,8 +123,9 @@ impl Scan<'_> {
         if let Some((mut vector_query, part)) = vector_query.zip(selection.vector_part.as_ref()) {
             (vector_query.lists, scan.copies) = scan.find_vectors(&vector_query, access)?;
             let (queries, scorer) = ((&scan.query, &vector_query), Some(selection.scorer()));
-            scan.query =
+            let union =
                 scan.with_options(|it| snapshot.unite_best(queries, part.window, &SearchOptions { scorer, ..it }))?;
+            scan.united = vec![std::mem::replace(&mut scan.query, union), vector_query];
         }
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
@@ -327,8 +331,12 @@ impl Scan<'_> {
             self.note_missing(hit);
         }
         let Some((new_row, result, copy)) = found.flatten() else { return self.drop_hit(hit) };
-        if !self.still_matches(&self.query, new_row.as_ref())? {
-            return self.drop_hit(hit);
+        // A hit of FT.HYBRID has a score from each query that has found it.
+        let finders = self.united.iter().enumerate().filter(|(list, _)| self.query.distance(*list, hit.id).is_some());
+        for query in finders.map(|(_, query)| query).chain([&self.query]).filter(|_| new_row.is_some()) {
+            if !self.still_matches(query, new_row.as_ref())? {
+                return self.drop_hit(hit);
+            }
         }
         Ok(result.or_else(|| copy.map(|copy| read(Document::of_copy(&copy)))).map(|result| (result, new_row)))
     }
