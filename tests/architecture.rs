@@ -50,6 +50,7 @@ const TIME_AND_ENTROPY: &[&str] = &[
 
 /// Files that may have unsafe code, as prefixes of their paths in src/ or crates/.
 const UNSAFE_FILES: &[&str] = &[
+    "sketch/src/page.rs",
     "vector/src/kernels/",
     "base/",
     "tls/library.rs",

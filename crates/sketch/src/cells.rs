@@ -1,8 +1,8 @@
 //! An array of bytes in pages. A clone shares each page until one of the two arrays changes it.
 
-use std::sync::Arc;
-
 use smallvec::SmallVec;
+
+use crate::page::Page;
 
 /// With the two counts of its `Arc`, a page has 64 KB. No aligned number of up to 16 bytes crosses the end of a page.
 const PAGE_BYTES: usize = (64 << 10) - PAGE_HEAD_BYTES;
@@ -10,18 +10,18 @@ const PAGE_HEAD_BYTES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cells {
-    pages: SmallVec<[Arc<[u8]>; 1]>,
+    pages: SmallVec<[Page; 1]>,
     len: usize,
 }
 
 impl Cells {
     pub fn zeroed(len: usize) -> Cells {
-        let page = |start: usize| std::iter::repeat_n(0, PAGE_BYTES.min(len - start)).collect();
+        let page = |start: usize| Page::zeroed(PAGE_BYTES.min(len - start));
         Cells { pages: (0..len).step_by(PAGE_BYTES).map(page).collect(), len }
     }
 
     pub fn from_bytes(bytes: &[u8]) -> Cells {
-        Cells { pages: bytes.chunks(PAGE_BYTES).map(Arc::from).collect(), len: bytes.len() }
+        Cells { pages: bytes.chunks(PAGE_BYTES).map(Page::copy_of).collect(), len: bytes.len() }
     }
 
     pub fn byte_count(&self) -> usize {
@@ -35,18 +35,18 @@ impl Cells {
     }
 
     pub fn pages(&self) -> impl Iterator<Item = &[u8]> {
-        self.pages.iter().map(|page| &page[..])
+        self.pages.iter().map(Page::bytes)
     }
 
     /// Returns the bytes from `offset` to the end of their page.
     #[inline(always)]
     pub fn rest_of_page(&self, offset: usize) -> &[u8] {
-        &self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..]
+        &self.pages[offset / PAGE_BYTES].bytes()[offset % PAGE_BYTES..]
     }
 
     #[inline(always)]
     fn rest_of_page_mut(&mut self, offset: usize) -> &mut [u8] {
-        &mut Arc::make_mut(&mut self.pages[offset / PAGE_BYTES])[offset % PAGE_BYTES..]
+        &mut self.pages[offset / PAGE_BYTES].bytes_mut()[offset % PAGE_BYTES..]
     }
 
     /// Returns the cell `index`, if the array consists of cells with `N` bytes.

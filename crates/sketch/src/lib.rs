@@ -6,6 +6,7 @@ mod chunks;
 mod count_min;
 mod cuckoo;
 mod hash;
+mod page;
 mod stored;
 mod t_digest;
 mod top_k;
