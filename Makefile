@@ -20,7 +20,7 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
-# A folder with modules, which have no package: rejson.so, redisearch.so and redisbloom.so of Redis 8.8,
+# A folder with modules, which have no package: rejson.so, redisearch.so, redisbloom.so and redistimeseries.so of Redis 8.8,
 # rejson-2.so (RedisJSON 2.8), redisearch-2.so (RediSearch 2.10) and valkey-json.so.
 MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
@@ -29,7 +29,7 @@ LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
-LONG_peers := replication-peers tls-clients json-clients search-clients web-tests
+LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
 LONG_soak := soak
 LONG_packages := package-tests
@@ -44,7 +44,8 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle
+    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
+    series-oracle sketch-clients
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -137,6 +138,10 @@ search-clients: test-build ## Run applications on redis-om, RedisVL, langchain-r
 	$(STAGE) 'Real clients with indexes'
 	tests/clients/indexes $(TEST_SERVER)
 
+sketch-clients: test-build ## Run the functions of four client libraries for sketches and time series
+	$(STAGE) 'Real clients with sketches and time series'
+	tests/clients/sketches $(TEST_SERVER)
+
 json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis, Redis Stack and Valkey and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, rejson-2.so and valkey-json.so))
 	@tests/setup.sh modules
@@ -162,6 +167,16 @@ sketch-oracle: test-build ## Compare filters and sketches with RedisBloom, and m
 	tests/modules/sketch_values.py $(MODULES) >target/sketch-values.txt
 	CAIRN_SKETCH_VALUES=$(CURDIR)/target/sketch-values.txt cargo test --locked -p cairn-sketch --test recorded
 	tests/modules/sketch_commands.py $(TEST_SERVER) $(MODULES)
+
+series-oracle: test-build ## Compare with RedisTimeSeries, and move a Redis with all its modules to Cairn and back (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with the four modules of Redis 8.8))
+	@tests/setup.sh modules
+	$(STAGE) 'Time series beside RedisTimeSeries'
+	mkdir -p target
+	tests/modules/series_values.py $(MODULES) --count 25 --seed 1 >target/series-values.txt
+	CAIRN_SERIES_VALUES=$(CURDIR)/target/series-values.txt cargo test --locked -p cairn-series --test recorded
+	tests/modules/series_commands.py $(TEST_SERVER) $(MODULES)
+	tests/modules/whole_moves.py $(TEST_SERVER) $(MODULES)
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web
@@ -226,6 +241,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),python3 benches/sketches.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
+	$(if $(MODULES),python3 benches/series.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),tests/setup.sh bench-indexes && benches/.work/venv/bin/python benches/indexes.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),benches/.work/venv/bin/python benches/vectors.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 

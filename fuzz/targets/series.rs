@@ -5,8 +5,8 @@
 #![no_main]
 
 use cairn_series::{
-    Aggregation, Aggregator, BucketTimestamp, Buckets, CompactionPolicy, DuplicatePolicy, Error, Filter, Labels, Links,
-    Query, RDB_VERSION, RDB_VERSION_MIN, RdbWriter, Sample, Series, Settings, Source, TIMESTAMP_MAX,
+    Aggregation, Aggregator, BucketTimestamp, Buckets, CompactionPolicy, DuplicatePolicy, Error, Filter, Labels, Query,
+    RDB_VERSION, RDB_VERSION_MIN, RdbWriter, Sample, Series, Settings, Source, TIMESTAMP_MAX,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -62,7 +62,7 @@ fn check(mut series: Series) {
         copy.load_part(&part).unwrap();
     }
     assert_eq!(copy.sample_count(), series.range(&Query::default(), None).unwrap().len());
-    let mut writer = RdbWriter::start(series, b"key", Links::Keep, &mut |_| {});
+    let mut writer = RdbWriter::start(series, b"key", &mut |_| {});
     while writer.step(&mut |_| {}) {}
 }
 

@@ -423,10 +423,7 @@ mod tests {
             ("(-@slow)", "resetchannels -@all -@slow"),
             ("(+@string +@slow +@STRING)", "resetchannels -@all +@slow +@string"),
             ("(+config +config|get -config|set +config)", "resetchannels -@all +config"),
-            (
-                "(+get -TS.ADD +json.debug|depth -@timeseries)",
-                "resetchannels -@all +get -ts.add +json.debug|depth -@timeseries",
-            ),
+            ("(+get -TS.NRANGE +json.debug|depth)", "resetchannels -@all +get -ts.nrange +json.debug|depth"),
             ("(+ft._list +FT.CONFIG|GET)", "resetchannels -@all +ft._list +ft.config|get"),
             ("(+get -get)", "resetchannels -@all -get"),
             ("(+select|0 +select|0 +SELECT|1)", "resetchannels -@all +select|0 +select|1"),

@@ -1,6 +1,6 @@
 //! Parses and formats numbers like Redis.
 
-use super::decimal_digits;
+use super::decimal_digits::{self, Decimal};
 
 /// Parses a signed decimal integer in its shortest form: no spaces, no `+`, no leading zeros, no `-0`, no overflow.
 #[inline]
@@ -114,33 +114,99 @@ pub fn format_double(value: f64) -> String {
 
 /// Like [`format_double`], with `integer_max` in place of [`DOUBLE_AS_INTEGER_MAX`].
 pub fn format_double_with_limit(value: f64, integer_max: f64) -> String {
-    if value.is_nan() {
-        return "nan".into();
+    DoubleText::with_limit(value, integer_max).as_str().into()
+}
+
+/// The text of [`format_double`], without a heap allocation.
+#[derive(Default)]
+pub struct DoubleText {
+    buffer: [u8; 32],
+    len: usize,
+}
+
+impl DoubleText {
+    pub fn new(value: f64) -> DoubleText {
+        DoubleText::with_limit(value, DOUBLE_AS_INTEGER_MAX)
     }
-    let sign = if value.is_sign_negative() { "-" } else { "" };
-    if value.is_infinite() {
-        return format!("{sign}inf");
-    }
-    let size = value.abs();
-    if size.trunc() == size && size <= integer_max {
-        return format!("{sign}{}", size as i64);
-    }
-    let decimal = decimal_digits::of(size);
-    let digits = decimal.digits.to_string();
-    let count = digits.len() as i32;
-    let exponent = decimal.exponent + count - 1;
-    // Number of digits before and after the point.
-    let (before, behind) = (exponent + 1, count - exponent - 1);
-    if behind <= 0 && exponent < count + 7 {
-        format!("{sign}{digits}{}", "0".repeat(-behind as usize))
-    } else if behind > 0 && (behind < 7 || exponent.abs() < 4) {
-        match before {
-            ..=0 => format!("{sign}0.{}{digits}", "0".repeat(-before as usize)),
-            _ => format!("{sign}{}.{}", &digits[..before as usize], &digits[before as usize..]),
+
+    /// Is faster for a number with up to three decimal places. In rare cases, Redis writes more digits for it.
+    pub fn of_measurement(value: f64) -> DoubleText {
+        let (size, mut text) = (value.abs(), DoubleText::default());
+        let mut decimal = Decimal { digits: (size * 1000.0 + 0.5) as u64, exponent: -3 };
+        if !(1..1 << 48).contains(&decimal.digits) || decimal.digits as f64 / 1000.0 != size {
+            return DoubleText::new(value);
         }
-    } else {
-        let (first, rest) = digits.split_at(1);
-        format!("{sign}{first}{}{rest}e{exponent:+}", if rest.is_empty() { "" } else { "." })
+        while decimal.exponent < 0 && decimal.digits.is_multiple_of(10) {
+            decimal = Decimal { digits: decimal.digits / 10, exponent: decimal.exponent + 1 };
+        }
+        text.push_sign(value);
+        text.push_decimal(decimal);
+        text
+    }
+
+    fn with_limit(value: f64, integer_max: f64) -> DoubleText {
+        let (size, mut text) = (value.abs(), DoubleText::default());
+        if value.is_nan() {
+            text.push(&[b"nan"]);
+            return text;
+        }
+        text.push_sign(value);
+        if value.is_infinite() {
+            text.push(&[b"inf"]);
+        } else if size.trunc() == size && size <= integer_max {
+            text.push(&[DecimalText::new(size as i64).as_bytes()]);
+        } else {
+            text.push_decimal(decimal_digits::of(size));
+        }
+        text
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.buffer[..self.len]
+    }
+
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(self.as_bytes()).expect("a number is ASCII")
+    }
+
+    #[inline]
+    fn push(&mut self, parts: &[&[u8]]) {
+        for byte in parts.iter().copied().flatten() {
+            self.buffer[self.len] = *byte;
+            self.len += 1;
+        }
+    }
+
+    fn push_sign(&mut self, value: f64) {
+        if value.is_sign_negative() {
+            self.push(&[b"-"]);
+        }
+    }
+
+    fn push_decimal(&mut self, decimal: Decimal) {
+        let (digits, zeros) = (DecimalText::new(decimal.digits as i64), |count: i32| &b"00000000"[..count as usize]);
+        let digits = digits.as_bytes();
+        let count = digits.len() as i32;
+        let exponent = decimal.exponent + count - 1;
+        // Number of digits before and after the point.
+        let (before, behind) = (exponent + 1, count - exponent - 1);
+        if behind <= 0 && exponent < count + 7 {
+            self.push(&[digits, zeros(-behind)]);
+        } else if behind > 0 && (behind < 7 || exponent.abs() < 4) {
+            match before {
+                ..=0 => self.push(&[b"0.", zeros(-before), digits]),
+                _ => self.push(&[&digits[..before as usize], b".", &digits[before as usize..]]),
+            }
+        } else {
+            let (first, rest) = digits.split_at(1);
+            self.push(&[
+                first,
+                if rest.is_empty() { b"" } else { b"." },
+                rest,
+                if exponent < 0 { b"e" } else { b"e+" },
+            ]);
+            self.push(&[DecimalText::new(exponent.into()).as_bytes()]);
+        }
     }
 }
 
@@ -161,6 +227,15 @@ mod tests {
         }
         assert_eq!(parse_u64(b"007"), Some(7));
         assert_eq!(parse_u64(b"18446744073709551616"), None);
+    }
+
+    #[test]
+    fn a_measurement_has_the_usual_text() {
+        let numbers =
+            (-3000..3000).flat_map(|number| [1.0, 10.0, 1000.0, 7.0, 1e-9, 1e9].map(|it| f64::from(number) / it));
+        for value in numbers.chain([-0.0, f64::INFINITY, f64::NAN, f64::MAX, f64::MIN_POSITIVE]) {
+            assert_eq!(DoubleText::of_measurement(value).as_str(), format_double(value));
+        }
     }
 
     #[test]

@@ -71,6 +71,10 @@ impl Layout {
         if self.served.contains(slot) { !self.migrating.contains_key(&slot) } else { self.importing.contains(slot) }
     }
 
+    pub fn moves_key_by_key(&self, slot: SlotId) -> bool {
+        self.migrating.contains_key(&slot) || self.importing.contains(slot)
+    }
+
     /// Returns the remainder without its keys, and the split slots. `self` is the layout at the time of the snapshot.
     /// `missing` has the slots of the keys that were in the snapshot, but were gone when the query read them.
     pub fn remainder(&self, now: &Layout, asked: &Assignment, missing: &SlotSet) -> (Remainder, SlotSet) {

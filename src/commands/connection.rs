@@ -261,10 +261,11 @@ mod tests {
             reply.replace("\r\n", " "),
             format!(
                 "*14 $6 server $5 redis $7 version ${} {REDIS_VERSION} $5 proto :2 $2 id :1 $4 mode $10 standalone $4 role \
-                 $6 master $7 modules *4 *8 $4 name $6 ReJSON $3 ver :80800 $4 path $0  $4 args *0 \
+                 $6 master $7 modules *5 *8 $4 name $6 ReJSON $3 ver :80800 $4 path $0  $4 args *0 \
                  *8 $4 name $6 search $3 ver :80800 $4 path $0  $4 args *0 \
                  *8 $4 name $9 vectorset $3 ver :1 $4 path $0  $4 args *0 \
-                 *8 $4 name $2 bf $3 ver :80800 $4 path $0  $4 args *0 ",
+                 *8 $4 name $2 bf $3 ver :80800 $4 path $0  $4 args *0 \
+                 *8 $4 name $10 timeseries $3 ver :80800 $4 path $0  $4 args *0 ",
                 REDIS_VERSION.len()
             )
         );

@@ -16,6 +16,7 @@ use super::arguments::ArgumentReader;
 use super::catalog::{remove_all_indexes, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
+use crate::commands::series::links::Links;
 use crate::engine::CommandKeyspace;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::messages::notify::{GENERIC, NEW};
@@ -127,32 +128,45 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
     if only_if_free && cx.keyspace.exists(to) {
         return Ok(false);
     }
-    let mut effect = copy_effect(cx, args, cx.keyspace.db)?;
+    let links = Links::named_by(cx, from).map(|links| links.lock(cx, from)).transpose()?.map(|links| links.without(to));
+    let mut effect = copy_effect(cx, args, cx.keyspace.db, links.as_ref())?;
     if let Effect::LogCommands(commands) = &mut effect {
         commands.insert(0, EffectCommand::new(cx.keyspace.db, &[b"DEL", from]));
     }
     let Some(mut entry) = cx.keyspace.remove(from) else { return Err(ReplyError::NoSuchKey) };
     entry.set_lru(cx.keyspace.new_key_lru());
+    links.iter().for_each(|links| links.keep_only(&mut entry));
     put_new_key(&mut cx.keyspace, entry.with_new_key(to), to);
     cx.keyspace.notify(GENERIC, "rename_from", from);
     cx.keyspace.notify(GENERIC, "rename_to", to);
     // `remove` and `put` counted one change each, but RENAME is one change.
     cx.keyspace.changes -= 1;
+    links.map_or(Ok(()), |links| links.follow_rename(cx, from, to))?;
     cx.keyspace.effect = effect;
     Ok(true)
 }
 
 /// Returns the effect of copying the key `args[1]` to the key `args[2]` in `db`, and reserves log space for it. Each
 /// slot has its own log, so the log of another slot needs the whole value.
-fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex) -> Result<Effect, ReplyError> {
+///
+/// `links` are those that a time series keeps. Its log needs the whole value too, because a replay must follow no link.
+fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex, links: Option<&Links>) -> Result<Effect, ReplyError> {
     let (from, to) = (args[1], args[2]);
-    if SlotId::of_key(from) == SlotId::of_key(to) {
+    if SlotId::of_key(from) == SlotId::of_key(to) && links.is_none() {
         return Ok(Effect::Verbatim);
     }
     let is_logged = cx.keyspace.pending_effects.are_logged();
-    let commands =
-        cx.keyspace.peek(from).filter(|_| is_logged).map_or(Vec::new(), |entry| rebuild_effect(entry, db, to));
-    reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
+    let commands = match (cx.keyspace.peek(from).filter(|_| is_logged), links) {
+        (None, _) => Vec::new(),
+        (Some(entry), None) => rebuild_effect(entry, db, to),
+        (Some(entry), Some(links)) => {
+            let mut copy = entry.clone_with_key(to, 0);
+            links.keep_only(&mut copy);
+            rebuild_effect(copy.view(), db, to)
+        }
+    };
+    let link_bytes = links.map_or(0, |links| links.rename_log_bytes(from, to));
+    reserve_log_space(cx, args, link_bytes + commands.iter().map(EffectCommand::log_bytes).sum::<usize>())?;
     Ok(Effect::LogCommands(commands))
 }
 
@@ -218,12 +232,14 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let access = cx.keyspace.new_key_lru();
     let taken = with_database(&mut cx.keyspace, db, |space| space.exists(to));
     // `read` updates the access time of the source, even if nothing is copied.
-    let copied = match cx.keyspace.read(from) {
+    let mut copied = match cx.keyspace.read(from) {
         Some(entry) if replace || !taken => Some(entry.clone_with_key(to, access)),
         _ => None,
     };
-    if let Some(copied) = &copied {
-        cx.keyspace.effect = copy_effect(cx, args, db)?;
+    if let Some(copied) = &mut copied {
+        let no_links = Links::named_by(cx, from).map(|_| Links::default());
+        no_links.iter().for_each(|links| links.keep_only(copied));
+        cx.keyspace.effect = copy_effect(cx, args, db, no_links.as_ref())?;
         let value_type = copied.view().value_type();
         if value_type.is_sketch() || matches!(value_type, ValueType::Suggestions | ValueType::VectorSet) {
             cx.engine().on_newer_write(Feature::OwnWrites);

@@ -12,6 +12,7 @@ mod list;
 mod replication;
 pub mod script;
 pub mod search;
+mod series;
 mod server;
 mod set;
 mod sketch;

@@ -373,7 +373,8 @@ mod tests {
                     Feature::Search,
                     Feature::DeepJson,
                     Feature::VectorSets,
-                    Feature::Sketches
+                    Feature::Sketches,
+                    Feature::TimeSeries
                 ]
                 .into_iter()
                 .collect()

@@ -68,6 +68,10 @@ choices! {
     JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
     /// What a query does after its timeout.
     OnTimeout { Fail = "fail", Return = "return" }
+    /// The value that remains if a timestamp of a time series gets a second value.
+    SeriesPolicy { Block = "block", First = "first", Last = "last", Min = "min", Max = "max", Sum = "sum" }
+    /// The format of a time series in RDB files.
+    SeriesEncoding { Compressed = "compressed", Uncompressed = "uncompressed" }
     /// Whether snapshots with an unknown version are refused.
     VersionCheck { Strict = "strict", Relaxed = "relaxed" }
     /// Whether a node ends if it cannot write nodes.conf.

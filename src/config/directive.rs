@@ -68,6 +68,9 @@ pub enum TextFormat {
     Short,
     /// A number between 0 and 1, without these two.
     Share,
+    /// A number that is not negative.
+    Distance,
+    CompactionPolicy,
 }
 
 /// Whether a directive has an effect.

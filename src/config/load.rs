@@ -120,7 +120,7 @@ pub fn load_text(content: &str) -> Result<Config, LoadError> {
 /// Returns the directives that the user has changed but Cairn ignores, each with the reason. The server logs a warning
 /// for each.
 pub fn directives_without_effect(config: &Config) -> Vec<(&'static Directive, &'static str)> {
-    let has_all_modules = config.loadmodule.iter().all(|line| super::modules::is_built_in(&line[0]));
+    let has_all_modules = config.loadmodule.iter().all(|line| super::modules::of_library(&line[0]).is_some());
     let default = Config::default();
     let reason = |directive: &'static Directive| match directive.support {
         Support::NoEffect(_) if directive.name == "loadmodule" && has_all_modules => None,
@@ -235,6 +235,11 @@ impl ConfigLoader {
                 self.apply_directive(&name, arguments).map_err(fault)?;
                 if name == "user" && depth > 0 {
                     self.included_users.extend(arguments.first().cloned());
+                } else if name == "loadmodule" {
+                    // A value that only the module accepts must not prevent the start.
+                    for (name, value) in super::modules::directives_of(arguments) {
+                        let _ = self.apply_directive(name, std::slice::from_ref(value));
+                    }
                 }
             }
         }

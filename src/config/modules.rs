@@ -1,5 +1,4 @@
-//! The names of the modules that come with Redis 8. Cairn loads no modules. It has some of them built in, and the files
-//! of Redis 8 contain the names of the others.
+//! The names of the modules that come with Redis 8. Cairn loads no modules. It has these built in.
 
 /// A module whose commands and data Cairn has.
 pub struct Module {
@@ -8,23 +7,66 @@ pub struct Module {
     pub version: u32,
     /// The names of its library in Redis and Valkey.
     files: &'static [&'static str],
+    /// The arguments of `loadmodule` that older versions have instead of directives.
+    arguments: &'static [(&'static str, &'static str)],
 }
 
-pub const JSON: Module = Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"] };
-pub const SEARCH: Module = Module { name: "search", version: 80800, files: &["redisearch.so"] };
-pub const VECTOR_SET: Module = Module { name: "vectorset", version: 1, files: &["vset.so"] };
-pub const SKETCH: Module = Module { name: "bf", version: 80800, files: &["redisbloom.so"] };
-pub const BUILT_IN: &[Module] = &[JSON, SEARCH, VECTOR_SET, SKETCH];
+pub const JSON: Module =
+    Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"], arguments: &[] };
+pub const SEARCH: Module = Module {
+    name: "search",
+    version: 80800,
+    files: &["redisearch.so"],
+    arguments: &[
+        ("DEFAULT_DIALECT", "search-default-dialect"),
+        ("MAXSEARCHRESULTS", "search-max-search-results"),
+        ("ON_TIMEOUT", "search-on-timeout"),
+        ("TIMEOUT", "search-timeout"),
+    ],
+};
+pub const VECTOR_SET: Module = Module { name: "vectorset", version: 1, files: &["vset.so"], arguments: &[] };
+pub const SKETCH: Module = Module {
+    name: "bf",
+    version: 80800,
+    files: &["redisbloom.so"],
+    arguments: &[
+        ("CF_MAX_EXPANSIONS", "cf-max-expansions"),
+        ("ERROR_RATE", "bf-error-rate"),
+        ("INITIAL_SIZE", "bf-initial-size"),
+    ],
+};
+pub const TIME_SERIES: Module = Module {
+    name: "timeseries",
+    version: 80800,
+    files: &["redistimeseries.so"],
+    arguments: &[
+        ("CHUNK_SIZE_BYTES", "ts-chunk-size-bytes"),
+        ("COMPACTION_POLICY", "ts-compaction-policy"),
+        ("DUPLICATE_POLICY", "ts-duplicate-policy"),
+        ("ENCODING", "ts-encoding"),
+        ("IGNORE_MAX_TIME_DIFF", "ts-ignore-max-time-diff"),
+        ("IGNORE_MAX_VAL_DIFF", "ts-ignore-max-val-diff"),
+        ("RETENTION_POLICY", "ts-retention-policy"),
+    ],
+};
+pub const BUILT_IN: &[Module] = &[JSON, SEARCH, VECTOR_SET, SKETCH, TIME_SERIES];
 
 const DIRECTIVE_PREFIXES: [&str; 4] = ["bf-", "cf-", "search-", "ts-"];
-const CATEGORIES: &str = "timeseries";
 /// What comes before the dot in the name of a command.
 const COMMAND_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 
-/// Returns true if Cairn has the module of this library.
-pub(super) fn is_built_in(path: &[u8]) -> bool {
+/// Returns the module of a library, if Cairn has it.
+pub(super) fn of_library(path: &[u8]) -> Option<&'static Module> {
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    BUILT_IN.iter().flat_map(|module| module.files).any(|file| file.as_bytes() == name)
+    BUILT_IN.iter().find(|module| module.files.iter().any(|file| file.as_bytes() == name))
+}
+
+/// Returns the directives and values that the arguments of a `loadmodule` line stand for.
+pub(super) fn directives_of(line: &[Vec<u8>]) -> impl Iterator<Item = (&'static str, &Vec<u8>)> {
+    let known = line.first().and_then(|path| of_library(path)).map_or(&[][..], |module| module.arguments);
+    line.windows(2).filter_map(move |pair| {
+        known.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(&pair[0])).map(|it| (it.1, &pair[1]))
+    })
 }
 
 /// Returns true if a directive in lower case can belong to a module.
@@ -32,13 +74,10 @@ pub(super) fn is_directive(name: &str) -> bool {
     name.contains('.') || DIRECTIVE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Returns true for a name that can be a command of these modules, and for `@` with a category that Cairn lacks.
+/// Returns true for a name that can be a command of these modules. Their other versions have other commands.
 pub fn is_acl_name(name: &[u8]) -> bool {
-    let has = |list: &str, word: &[u8]| list.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(word));
+    let is_prefix = |word: &[u8]| COMMAND_PREFIXES.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(word));
     let is_in_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_|".contains(byte);
-    match (name, name.iter().position(|byte| *byte == b'.')) {
-        ([b'@', category @ ..], _) => has(CATEGORIES, category),
-        (_, Some(dot)) => has(COMMAND_PREFIXES, &name[..dot]) && name[dot + 1..].iter().all(is_in_name),
-        (_, None) => false,
-    }
+    let dot = name.iter().position(|byte| *byte == b'.');
+    dot.is_some_and(|dot| is_prefix(&name[..dot]) && name[dot + 1..].iter().all(is_in_name))
 }

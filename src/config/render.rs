@@ -120,6 +120,8 @@ fn describe_values(directive: &Directive) -> String {
             TextFormat::Ipv4 => "IPv4 address",
             TextFormat::Ipv6 => "IPv6 address",
             TextFormat::Version => "three numbers, such as 7.2.6",
+            TextFormat::Distance => "a number from 0",
+            TextFormat::CompactionPolicy => "rules, such as avg:1M:7d;max:1h:0d",
             TextFormat::Share => "a number between 0 and 1",
             TextFormat::Short => "text of up to 256 bytes",
         }

@@ -235,7 +235,7 @@ section "General" {
     use_exit_on_panic: bool = false, "use-exit-on-panic", Bool, [MUTABLE HIDDEN], TEST_ONLY;
     /// A module to load, with its arguments.
     loadmodule: Vec<Vec<Vec<u8>>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
-        NoEffect("Cairn loads no modules. It has JSON, search, vector sets and sketches, and ignores other modules.");
+        NoEffect("Cairn loads no modules. It has those of Redis 8 built in, and ignores others.");
     /// Use the name Redis in replies and log messages.
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
         NoEffect("Cairn always gives the replies of Redis.");
@@ -627,6 +627,34 @@ section "Filters" {
     cf_expansion_factor: u64 = 1, "cf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
     /// A cuckoo filter with this many tables refuses new items.
     cf_max_expansions: u64 = 32, "cf-max-expansions", Integer(1, 65_536), [MUTABLE], Supported;
+}
+
+section "Time series" {
+    /// Milliseconds for which a new time series keeps its samples, unless it has the option RETENTION. 0 means forever.
+    ts_retention_policy: u64 = 0, "ts-retention-policy", Integer(0, LONG_MAX), [MUTABLE], Supported;
+    /// The DUPLICATE_POLICY of a time series that is created without this option.
+    ts_duplicate_policy: SeriesPolicy = SeriesPolicy::Block, "ts-duplicate-policy", Enum(SeriesPolicy::NAMES), [MUTABLE],
+        Supported;
+    /// The limit for the time in IGNORE, for a time series that is created without this option.
+    ts_ignore_max_time_diff: u64 = 0, "ts-ignore-max-time-diff", Integer(0, LONG_MAX), [MUTABLE], Supported;
+    /// The limit for the value in IGNORE, for such a time series.
+    ts_ignore_max_val_diff: String = "0".into(), "ts-ignore-max-val-diff", Text(TextFormat::Distance), [MUTABLE],
+        Supported;
+    /// Rules for each time series that TS.ADD, TS.INCRBY or TS.DECRBY creates. A rule is
+    /// `aggregator:duration:retention[:alignment]`. The units are m (milliseconds), s, M (minutes), h and d.
+    ts_compaction_policy: String = String::new(), "ts-compaction-policy", Text(TextFormat::CompactionPolicy), [MUTABLE],
+        Supported;
+    /// The ENCODING of the destinations of these rules. It affects only RDB files and DUMP.
+    ts_encoding: SeriesEncoding = SeriesEncoding::Compressed, "ts-encoding", Enum(SeriesEncoding::NAMES), [MUTABLE],
+        Supported;
+    /// The CHUNK_SIZE of a time series that is created without this option. It affects only RDB files and DUMP.
+    ts_chunk_size_bytes: u64 = 4096, "ts-chunk-size-bytes", Integer(48, 1 << 20), [MUTABLE], Supported;
+    /// Threads for the queries of a cluster.
+    ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],
+        NoEffect("Long queries start threads as they need them.");
+    /// The protocol of these queries.
+    ts_libmr_protocol: String = "INTERNAL".into(), "ts-libmr-protocol", Text(TextFormat::Short), [],
+        NoEffect("The nodes ask each other as they do for indexes.");
 }
 
 section "Scripts" {

@@ -4,10 +4,13 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use cairn_series::CompactionPolicy;
+
 use super::choices::Choice;
 use super::directive::{Directive, DirectiveKind, EMPTY_IS_UNSET, ParseState, RewriteAction, TextFormat};
 use super::line::ConfigLine;
 use super::text;
+use crate::base::double::parse_double;
 use crate::base::number::parse_i64;
 use crate::base::quoting::{is_address_byte, is_one_word};
 
@@ -199,6 +202,12 @@ fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), St
         }
         TextFormat::Share if !value.parse().is_ok_and(|share: f64| share > 0.0 && share < 1.0) => {
             Err(format!("{name} must be a number between 0 and 1"))
+        }
+        TextFormat::Distance if !parse_double(value.as_bytes()).is_some_and(|it| (0.0..=f64::MAX).contains(&it)) => {
+            Err(format!("{name} must be a number that is not negative"))
+        }
+        TextFormat::CompactionPolicy if CompactionPolicy::parse(value.as_bytes()).is_err() => {
+            Err(format!("Invalid compaction policy: {value}"))
         }
         TextFormat::Version if !value.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3]) => {
             Err(format!("{name} must be three numbers, such as 7.2.6"))

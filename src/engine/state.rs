@@ -107,6 +107,8 @@ pub struct Replication {
     pub ids: Mutex<ReplicationIds>,
     pub unshared_writes: UnsharedWrites,
     pub rewind: Mutex<RewindState>,
+    /// True if a write of a primary has changed a time series in a slot that its arguments do not name.
+    pub has_linked_writes: AtomicBool,
     /// The command FAILOVER.
     pub failover: Failover,
 }

@@ -77,6 +77,15 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
     result.and_then(|()| cx.keyspace.propagate()).map_err(|_| log_stopped_error(cx))
 }
 
+/// Gives the replicas a command, for a handler that gives the log other effects itself.
+pub fn add_replica_command(cx: &mut Cx<'_>, command: &[&[u8]]) {
+    if cx.keyspace.pending_effects.are_replicated() {
+        let mut command: SmallVec<[&[u8]; 8]> = SmallVec::from_slice(command);
+        command[0] = cx.lookup.new_name(command[0]).unwrap_or(command[0]);
+        cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
+    }
+}
+
 /// Returns true if a command that computes `target` from `sources` must propagate its result instead of itself. The log
 /// of a slot cannot read other slots. And a replay would see an expired source that this command has kept.
 pub fn must_propagate_result(cx: &Cx<'_>, target: &[u8], sources: &[&[u8]]) -> bool {

@@ -20,6 +20,7 @@ mod execute;
 pub mod import_checks;
 pub mod key_events;
 pub mod keys;
+pub mod linked_slots;
 pub mod lookup;
 mod name_index;
 pub mod panic_guard;

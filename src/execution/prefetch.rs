@@ -86,6 +86,12 @@ impl<'b> Prefetcher<'b> {
         self.keys.push(PrefetchKey { db, location, hint: PrefetchHint::NONE, has_next_step: false });
     }
 
+    /// Lets the prefetch follow all keys so far into their collections.
+    pub fn add_collections(&mut self) {
+        self.keys.iter_mut().for_each(|key| key.has_next_step = true);
+        self.has_collections = true;
+    }
+
     /// Prefetches the buckets, the entries and the elements of collections.
     #[inline]
     pub fn prefetch_entries(&mut self) {
@@ -197,5 +203,6 @@ fn is_collection_command(command: &Command) -> bool {
             | CommandGroup::Array
             | CommandGroup::Json
             | CommandGroup::Sketch
+            | CommandGroup::TimeSeries
     )
 }

@@ -4,7 +4,7 @@ use super::context::Cx;
 use super::effects::reserve_log_space;
 use crate::engine::propagation::effect::EffectCommand;
 use crate::resp::ReplyError;
-use crate::store::{DbIndex, EntryRef};
+use crate::store::{DbIndex, EntryRef, ValueType};
 use crate::types::features::Feature;
 use crate::types::rebuild::emit_rebuild_commands;
 use crate::types::vector_set::LOAD_COMMAND;
@@ -31,7 +31,9 @@ pub fn prepare_rebuild_effect(
     }
     let commands = rebuild_effect(entry, db, key);
     reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
-    if entry.value_type().is_sketch() || commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND))
+    if entry.value_type().is_sketch()
+        || entry.has_type(ValueType::TimeSeries)
+        || commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND))
     {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }

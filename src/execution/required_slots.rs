@@ -4,11 +4,11 @@ use smallvec::SmallVec;
 
 use super::keys::{self, KeyPositions};
 use super::prefetch::Prefetcher;
-use super::queue;
 use super::registry::Command;
 use super::request::Request;
 use super::scripts::{self, ScriptRef};
-use super::spec::{ALLOW_BUSY, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{ALLOW_BUSY, CommandGroup, FOLLOWS_LINKS, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::{linked_slots, queue};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
 use crate::engine::locks::slot_reservations::QueuedLock;
@@ -49,7 +49,11 @@ impl Request<'_> {
     #[inline(always)]
     pub fn slots(self, worker: &Worker, session: &Session, script: &mut Option<Runnable>) -> RequiredSlots {
         let Request { command, args, key_location } = self;
-        if let Some(location) = key_location {
+        if command.has(FOLLOWS_LINKS)
+            && let Some(slots) = linked_slots::for_request(&worker.engine, session, command, args)
+        {
+            slots
+        } else if let Some(location) = key_location {
             RequiredSlots::One(location)
         } else if command.has(RUNS_SCRIPT) {
             *script = scripts::find(worker, command, args);
@@ -60,11 +64,13 @@ impl Request<'_> {
     }
 }
 
+/// Returns true if the request has skipped a busy slot. Then it runs again with all slots.
+pub(super) fn has_missed_slot(session: &Session) -> bool {
+    session.slot_reservation.as_ref().is_some_and(|reservation| reservation.all_slots_ready().is_some())
+}
+
 fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args: &[&[u8]]) -> RequiredSlots {
-    // A scan that skipped a busy slot runs again with all slots.
-    let has_missed_slot =
-        || session.slot_reservation.as_ref().is_some_and(|reservation| reservation.all_slots_ready().is_some());
-    if command.needs_all_slots(args) || command.has(SCANS_SLOTS) && has_missed_slot() {
+    if command.needs_all_slots(args) || command.has(SCANS_SLOTS) && has_missed_slot(session) {
         let skips_locks = command.has(ALLOW_BUSY) && worker.engine.scripting.busy.is_busy();
         return if skips_locks { RequiredSlots::None } else { RequiredSlots::All };
     }
@@ -121,6 +127,9 @@ fn locate_keys(engine: &Engine, db: DbIndex, command: &Command, args: &[&[u8]]) 
         slots.push(location.slot);
         keys.push(args[at], location);
     }
+    if command.spec.group == CommandGroup::TimeSeries {
+        prefetcher.add_collections();
+    }
     prefetcher.prefetch_entries();
     if slots.is_empty() { RequiredSlots::None } else { RequiredSlots::Several(slots, keys) }
 }
@@ -143,6 +152,7 @@ fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
                 Some(Isolation::Exclusive) => return RequiredSlots::All,
             }
         }
+        needs_serial_lock |= linked_slots::needs_serial_lock(&worker.engine, session, command);
         keys::add_slots(command, &args, &mut slots);
     }
     match slots.is_empty() {

@@ -65,6 +65,8 @@ pub const ALLOWED_IN_PUBSUB: Flags = 1 << 37;
 pub const ASKS: Flags = 1 << 41;
 /// Only in Cairn: the command is MIGRATE. It also needs the serial lock of scripts.
 pub const MIGRATES: Flags = 1 << 42;
+/// Only in Cairn: may use the keys that a time series names. See `linked_slots.rs`.
+pub const FOLLOWS_LINKS: Flags = 1 << 43;
 
 /// Only in Cairn: the arguments after the key are ranks. Used to prefetch elements.
 pub const BY_RANK: Flags = 1 << 38;
@@ -129,6 +131,7 @@ pub mod category {
     pub const CMS: Categories = 1 << 26;
     pub const TOPK: Categories = 1 << 27;
     pub const TDIGEST: Categories = 1 << 28;
+    pub const TIMESERIES: Categories = 1 << 29;
 
     /// All categories, in the order of ACL CAT.
     pub const NAMES: &[(Categories, &str)] = &[
@@ -161,6 +164,7 @@ pub mod category {
         (CMS, "cms"),
         (TOPK, "topk"),
         (TDIGEST, "tdigest"),
+        (TIMESERIES, "timeseries"),
     ];
 
     /// Returns the names of the categories in `bits`, in the order of ACL CAT.
@@ -197,6 +201,7 @@ pub enum CommandGroup {
     SortedSet,
     Stream,
     String,
+    TimeSeries,
     Transactions,
     VectorSet,
 }
@@ -208,6 +213,7 @@ impl CommandGroup {
             CommandGroup::Json => Some(&modules::JSON),
             CommandGroup::Search => Some(&modules::SEARCH),
             CommandGroup::Sketch => Some(&modules::SKETCH),
+            CommandGroup::TimeSeries => Some(&modules::TIME_SERIES),
             CommandGroup::VectorSet => Some(&modules::VECTOR_SET),
             _ => None,
         }
@@ -223,7 +229,11 @@ impl CommandGroup {
             CommandGroup::Geo => "geo",
             CommandGroup::Hash => "hash",
             CommandGroup::HyperLogLog => "hyperloglog",
-            CommandGroup::Json | CommandGroup::Search | CommandGroup::Sketch | CommandGroup::VectorSet => "module",
+            CommandGroup::Json
+            | CommandGroup::Search
+            | CommandGroup::Sketch
+            | CommandGroup::TimeSeries
+            | CommandGroup::VectorSet => "module",
             CommandGroup::List => "list",
             CommandGroup::PubSub => "pubsub",
             CommandGroup::Scripting => "scripting",

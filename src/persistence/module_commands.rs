@@ -33,8 +33,7 @@ impl ModuleKeys {
         let (name, rest) = arguments.split_first()?;
         let Some(command) = lookup.top_level(name) else {
             let module = module_of(name)?;
-            let step = if name.eq_ignore_ascii_case(b"TS.MADD") { 3 } else { arguments.len() };
-            rest.iter().step_by(step).for_each(|key| self.add(self.db, key, &module));
+            rest.iter().take(1).for_each(|key| self.add(self.db, key, &module));
             self.seen.insert(module);
             self.skipped_commands += 1;
             return Some(Vec::new());
@@ -139,7 +138,7 @@ pub(super) fn log_left_out_key(module: &str, key: &[u8]) {
     tracing::warn!("The key \"{}\" of the module {module} is left out.", user_data::shown(key));
 }
 
-/// Returns the module of a command that Cairn lacks, such as `TS` for `TS.ADD`. Returns `None` for a name without a dot.
+/// Returns the module of a command that Cairn lacks, such as `CL` for `CL.THROTTLE`. Returns `None` for a name without a dot.
 fn module_of(name: &[u8]) -> Option<String> {
     let name = name.to_ascii_uppercase();
     memchr::memchr(b'.', &name).map(|dot| name[..dot].escape_ascii().to_string())

@@ -506,6 +506,13 @@ mod tests {
     }
 
     #[test]
+    fn a_filter_of_valkey_is_refused_by_its_name() {
+        let id = module_data::id(b"bloomfltr", 1).to_be_bytes();
+        let file = [&b"REDIS0011\x07\x01a\x81"[..], &id, b"\x02\x01\x00\xff", &[0; 8]].concat();
+        assert!(read(&file).concat().contains("bloomfltr with 1 keys"));
+    }
+
+    #[test]
     fn opcodes_and_versions() {
         for (body, lines) in [
             (&b"\xf4\x05\x02\x01\x00\x01k\x01v"[..], &["SlotInfo { slot: 5, keys: 2, expiring: 1 }", "k: v"][..]),

@@ -28,7 +28,9 @@ use super::history::{History, StreamPoint};
 use super::link_error::{LinkError, ReplyFault};
 use super::primary_start::ReplicaHistory;
 use super::psync::{Exactness, PsyncReply};
-use super::replica_options::{JSON_CAPABILITY, SEARCH_CAPABILITY, SKETCH_CAPABILITY, VECTOR_SET_CAPABILITY};
+use super::replica_options::{
+    JSON_CAPABILITY, SEARCH_CAPABILITY, SERIES_CAPABILITY, SKETCH_CAPABILITY, VECTOR_SET_CAPABILITY,
+};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
@@ -348,6 +350,8 @@ impl Handshake {
                 VECTOR_SET_CAPABILITY,
                 "capa",
                 SKETCH_CAPABILITY,
+                "capa",
+                SERIES_CAPABILITY,
             ],
         );
         add(HandshakeStep::Version, &["REPLCONF", "version", VALKEY_VERSION]);
@@ -425,7 +429,7 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
-        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches REPLCONF version 9.0.0";
+        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches capa cairn-time-series REPLCONF version 9.0.0";
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(

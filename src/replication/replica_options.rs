@@ -27,6 +27,8 @@ pub const SEARCH_CAPABILITY: &str = "cairn-search";
 pub const VECTOR_SET_CAPABILITY: &str = "cairn-vector-sets";
 /// A Cairn that has filters and sketches announces this capability.
 pub const SKETCH_CAPABILITY: &str = "cairn-sketches";
+/// A Cairn that has time series announces this capability.
+pub const SERIES_CAPABILITY: &str = "cairn-time-series";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,7 @@ pub struct ReplicaOptions {
     pub supports_search: bool,
     pub supports_vector_sets: bool,
     pub supports_sketches: bool,
+    pub supports_series: bool,
     /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
@@ -111,6 +114,7 @@ impl ReplicaOptions {
                 word if word == SEARCH_CAPABILITY.as_bytes() => self.supports_search = true,
                 word if word == VECTOR_SET_CAPABILITY.as_bytes() => self.supports_vector_sets = true,
                 word if word == SKETCH_CAPABILITY.as_bytes() => self.supports_sketches = true,
+                word if word == SERIES_CAPABILITY.as_bytes() => self.supports_series = true,
                 // Cairn does not need other capabilities.
                 _ => {}
             },
@@ -168,6 +172,7 @@ impl ReplicaOptions {
                 Feature::Search => !self.supports_search,
                 Feature::VectorSets => !self.supports_vector_sets,
                 Feature::Sketches => !self.supports_sketches,
+                Feature::TimeSeries => !self.supports_series,
                 _ => false,
             };
             return lacks && self.supports_psync2 && !self.rdb_only;
@@ -186,7 +191,7 @@ impl ReplicaOptions {
                 Feature::JsonPaths | Feature::IndexVersions | Feature::OwnWrites => false,
                 // The module of Valkey has other commands and another format.
                 Feature::Search => self.has_version,
-                Feature::VectorSets | Feature::Sketches => self.has_version,
+                Feature::VectorSets | Feature::Sketches | Feature::TimeSeries => self.has_version,
                 Feature::DeepJson => true,
             }
     }
@@ -206,6 +211,7 @@ impl ReplicaOptions {
             (Feature::Search, Feature::OwnWrites),
             (Feature::VectorSets, Feature::OwnWrites),
             (Feature::Sketches, Feature::OwnWrites),
+            (Feature::TimeSeries, Feature::OwnWrites),
         ] {
             if !missing.contains(module) {
                 self.rdb_content.missing.0 |= part.bit();

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::error::ReplyError;
-use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, format_double};
+use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, DoubleText};
 
 /// The protocol version of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -364,7 +364,7 @@ impl<'a> ReplyWriter<'a> {
             }
             return;
         }
-        self.double_text(&format_double(value));
+        self.double_text(DoubleText::new(value).as_str());
     }
 
     /// Writes a floating point number that is already formatted.

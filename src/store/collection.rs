@@ -30,10 +30,11 @@ pub enum ValueType {
     CountMin = 12,
     TopK = 13,
     TDigest = 14,
+    TimeSeries = 15,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 15] = [
+    pub const ALL: [ValueType; 16] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -49,6 +50,7 @@ impl ValueType {
         ValueType::CountMin,
         ValueType::TopK,
         ValueType::TDigest,
+        ValueType::TimeSeries,
     ];
 
     /// Returns true for the types of the crate `cairn-sketch`.
@@ -99,6 +101,9 @@ pub unsafe trait LargeCollection: Send + RelocateBox + 'static {
     fn memory_bytes(&self) -> usize;
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection>;
+
+    /// Is called when the collection gets its key, and when the key is renamed.
+    fn set_key(&mut self, _key: &[u8]) {}
 
     /// Returns the readers that the collection calls before it changes. Returns `None` if its readers keep a snapshot.
     fn readers(&mut self) -> Option<&mut Readers>;

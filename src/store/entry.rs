@@ -371,7 +371,8 @@ impl Entry {
     }
 
     /// Creates an entry with a large collection.
-    pub fn new_large(key: &[u8], large: Box<dyn LargeCollection>, expiry_ms: Option<u64>, lru: u32) -> Entry {
+    pub fn new_large(key: &[u8], mut large: Box<dyn LargeCollection>, expiry_ms: Option<u64>, lru: u32) -> Entry {
+        large.set_key(key);
         let type_bits = collection_type_bits(large.value_type(), Encoding::Large);
         let mut entry = Entry::build(key, type_bits, &[0; LARGE_POINTER_BYTES], expiry_ms, lru);
         entry.set_large(type_bits, large);

@@ -39,6 +39,7 @@ pub mod member;
 pub mod member_table;
 mod occupied_slots;
 mod other_dbs;
+pub mod series;
 pub mod set;
 pub mod shared_string;
 mod shrink_check;

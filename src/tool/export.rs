@@ -48,7 +48,7 @@ enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
     /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8, and vector sets 8.0. JSON
-    /// documents need RedisJSON, indexes RediSearch, and sketches RedisBloom
+    /// documents need RedisJSON, indexes RediSearch, sketches RedisBloom, and time series RedisTimeSeries 8.8
     Redis8,
     /// Valkey 9 and later
     Valkey,
@@ -123,6 +123,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
                         Feature::Search,
                         Feature::VectorSets,
                         Feature::Sketches,
+                        Feature::TimeSeries,
                     ],
                 )
             }

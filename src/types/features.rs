@@ -24,10 +24,11 @@ pub enum Feature {
     /// Writes for the values of modules that Redis cannot run, such as COPY.
     OwnWrites,
     Sketches,
+    TimeSeries,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 14] = [
+    pub const ALL: [Feature; 15] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -42,6 +43,7 @@ impl Feature {
         Feature::VectorSets,
         Feature::OwnWrites,
         Feature::Sketches,
+        Feature::TimeSeries,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -88,6 +90,7 @@ impl Feature {
             | Feature::OwnWrites => None,
             Feature::VectorSets => Some("VADD"),
             Feature::Sketches => Some("TDIGEST.ADD"),
+            Feature::TimeSeries => Some("TS.ADD"),
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -109,6 +112,7 @@ impl Feature {
             | Feature::DeepJson
             | Feature::VectorSets
             | Feature::Sketches
+            | Feature::TimeSeries
             | Feature::OwnWrites => None,
         }
     }
@@ -130,6 +134,7 @@ impl Feature {
             Feature::VectorSets => "vector-sets",
             Feature::OwnWrites => "own-writes",
             Feature::Sketches => "sketches",
+            Feature::TimeSeries => "time-series",
         }
     }
 
@@ -147,8 +152,9 @@ impl Feature {
             Feature::IndexVersions => "the versions of indexes in a cluster",
             Feature::DeepJson => "JSON documents with more than 127 levels",
             Feature::VectorSets => "vector sets",
-            Feature::OwnWrites => "copies of suggestions, vector sets and sketches",
+            Feature::OwnWrites => "copies of the values of modules",
             Feature::Sketches => "filters or sketches",
+            Feature::TimeSeries => "time series",
         }
     }
 
@@ -165,6 +171,7 @@ impl Feature {
             Feature::JsonPaths | Feature::IndexVersions | Feature::DeepJson | Feature::OwnWrites => "Cairn",
             Feature::VectorSets => "a Cairn with vector sets, or Redis 8",
             Feature::Sketches => "a Cairn with sketches, or Redis with RedisBloom 2.4 or later",
+            Feature::TimeSeries => "a Cairn with time series, or Redis 8.8 with RedisTimeSeries",
             Feature::Search => "a Cairn with indexes, or Redis with RediSearch 2.10 or later",
         }
     }

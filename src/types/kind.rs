@@ -37,6 +37,7 @@ macro_rules! with_kind {
             CountMin: sketch::CountMinKind,
             TopK: sketch::TopKKind,
             TDigest: sketch::TDigestKind,
+            TimeSeries: series::SeriesKind,
         )
     };
     ($value_type:expr, $kind:ident => $body:expr; $($variant:ident: $module:ident::$name:ident,)*) => {

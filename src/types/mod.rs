@@ -14,6 +14,7 @@ mod list;
 pub mod rdb;
 pub mod rebuild;
 pub mod redis_digest;
+pub mod series;
 mod set;
 pub mod sketch;
 pub mod stream;

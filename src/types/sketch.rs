@@ -10,6 +10,7 @@ use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
 use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
+use super::rdb::module_fields::FieldReader;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
 use super::rebuild::Rebuild;
@@ -80,12 +81,11 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
         _: u8,
         _: &'a mut ValueBuffer,
     ) -> Result<RdbValue<'a>, RdbError> {
-        let mut fields = RdbFields { source, error: None };
-        let sketch = S::read(&mut fields).and_then(|sketch| fields.take(tag::END, |_| Ok(sketch)));
-        let what = |error| if error == Error::TooLarge { "a sketch that is too large" } else { "an invalid sketch" };
-        let sketch =
-            sketch.map_err(|error| fields.error.unwrap_or_else(|| fields.source.damaged_before(0, what(error))));
-        Ok(RdbValue::Decoded(sketch_value(sketch?)))
+        let mut fields = FieldReader::new(source);
+        let sketch = S::read(&mut fields);
+        let what =
+            if matches!(sketch, Err(Error::TooLarge)) { "a sketch that is too large" } else { "an invalid sketch" };
+        Ok(RdbValue::Decoded(sketch_value(fields.finish(sketch.ok(), what)?)))
     }
 
     fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
@@ -124,35 +124,17 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
     }
 }
 
-/// Reads the fields of a sketch, and keeps the error of the file.
-struct RdbFields<'s, R: Read> {
-    source: &'s mut ChecksumReader<R>,
-    error: Option<RdbError>,
-}
-
-impl<R: Read> RdbFields<'_, R> {
-    fn take<T>(
-        &mut self,
-        tag: u64,
-        read: impl FnOnce(&mut ChecksumReader<R>) -> Result<T, RdbError>,
-    ) -> Result<T, Error> {
-        let field = self.source.read_length().and_then(|found| (found == tag).then(|| read(self.source)).transpose());
-        field.map_err(|error| self.error = Some(error)).ok().flatten().ok_or(Error::Invalid)
-    }
-}
-
-impl<R: Read> Source for RdbFields<'_, R> {
+impl<R: Read> Source for FieldReader<'_, R> {
     fn integer(&mut self) -> Result<u64, Error> {
-        self.take(tag::UNSIGNED, ChecksumReader::read_length)
+        self.next_integer().ok_or(Error::Invalid)
     }
 
     fn double(&mut self) -> Result<f64, Error> {
-        self.take(tag::DOUBLE, ChecksumReader::read_array).map(f64::from_le_bytes)
+        self.next_double().ok_or(Error::Invalid)
     }
 
     fn text(&mut self) -> Result<Vec<u8>, Error> {
-        let mut text = Vec::new();
-        self.take(tag::STRING, |source| source.read_string(&mut text)).map(|()| text)
+        self.next_text().ok_or(Error::Invalid)
     }
 
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
@@ -173,6 +155,17 @@ struct Parts {
     page_offset: usize,
     /// The size of the cells of the earlier steps.
     done_bytes: usize,
+    pass: Pass,
+}
+
+/// RDB data needs the compressed length of cells before their content. So they are read twice.
+#[derive(Clone, Copy)]
+enum Pass {
+    /// The compressed length of the pages so far.
+    Measure(usize),
+    Write {
+        is_compressed: bool,
+    },
 }
 
 impl Parts {
@@ -185,7 +178,7 @@ impl Parts {
             }
         });
         steps.reverse();
-        Parts { name: S::NAME, form, steps, page_offset: 0, done_bytes: 0 }
+        Parts { name: S::NAME, form, steps, page_offset: 0, done_bytes: 0, pass: Pass::Measure(0) }
     }
 }
 
@@ -201,18 +194,21 @@ fn rdb_steps(sketch: &impl Sketch) -> Vec<(Vec<u8>, Option<Cells>)> {
     steps
 }
 
-/// Leaves out the content of cells.
+/// Of cells, it writes only the tag.
 fn write_field(encoder: &mut RdbEncoder<impl Write>, field: Field<'_>) -> io::Result<()> {
     match field {
-        Field::Integer(integer) => encoder.write_length(tag::UNSIGNED).and_then(|()| encoder.write_length(integer)),
-        Field::Double(double) => {
-            encoder.write_length(tag::DOUBLE).and_then(|()| encoder.out.write_all(&double.to_le_bytes()))
-        }
-        Field::Text(text) => encoder.write_length(tag::STRING).and_then(|()| encoder.write_string(text)),
-        Field::Cells(cells) => {
-            encoder.write_length(tag::STRING).and_then(|()| encoder.write_length(cells.byte_count() as u64))
-        }
+        Field::Integer(integer) => encoder.write_integer_field(integer),
+        Field::Double(double) => encoder.write_double_field(double),
+        Field::Text(text) => encoder.write_text_field(text),
+        Field::Cells(_) => encoder.write_length(tag::STRING),
     }
+}
+
+/// Returns the bytes that `write` gives.
+fn encoded(is_compressing: bool, write: impl FnOnce(&mut RdbEncoder<&mut Vec<u8>>) -> io::Result<()>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(&mut RdbEncoder::new(&mut bytes, is_compressing)).expect("a vector accepts all bytes");
+    bytes
 }
 
 impl Snapshot for Parts {
@@ -220,18 +216,34 @@ impl Snapshot for Parts {
         let (bytes, cells) = self.steps.last().expect("a step is left");
         let (name, offset) = (self.name.as_bytes(), DecimalText::new((self.done_bytes + self.page_offset) as i64));
         let page = cells.as_ref().map_or(&[][..], |cells| cells.rest_of_page(self.page_offset));
+        let cell_bytes = cells.as_ref().map_or(0, Cells::byte_count);
+        let compressed = || encoded(true, |encoder| encoder.write_string_part(page));
         match self.form {
-            Form::Rdb(_) if self.page_offset == 0 => {
-                [bytes, page].into_iter().for_each(|bytes| add(Item::Bytes(bytes)))
-            }
-            Form::Rdb(_) => add(Item::Bytes(page)),
+            Form::Rdb(_) if cells.is_none() => add(Item::Bytes(bytes)),
+            Form::Rdb(_) => match self.pass {
+                Pass::Write { is_compressed: true } => add(Item::Bytes(&compressed())),
+                Pass::Write { is_compressed: false } => add(Item::Bytes(page)),
+                Pass::Measure(before) => {
+                    let length = before + compressed().len();
+                    (self.pass, self.page_offset) = (Pass::Measure(length), self.page_offset + page.len());
+                    // Cells have about the same density everywhere. So the first page that saves nothing ends the pass.
+                    let is_compressed = length < self.page_offset;
+                    if self.page_offset == cell_bytes || !is_compressed {
+                        let head = encoded(is_compressed, |it| it.begin_string_parts(cell_bytes as u64, length as u64));
+                        [bytes, &head].into_iter().for_each(|bytes| add(Item::Bytes(bytes)));
+                        (self.pass, self.page_offset) = (Pass::Write { is_compressed }, 0);
+                    }
+                    return true;
+                }
+            },
             Form::Commands if cells.is_none() => add(Item::Command(LOAD_COMMAND, &[name, bytes])),
             // The head creates cells that are 0.
             Form::Commands if page.iter().all(|byte| *byte == 0) => {}
             Form::Commands => add(Item::Command(LOAD_COMMAND, &[name, offset.as_bytes(), page])),
         }
         self.page_offset += page.len();
-        if self.page_offset == cells.as_ref().map_or(0, Cells::byte_count) {
+        if self.page_offset == cell_bytes {
+            self.pass = Pass::Measure(0);
             self.done_bytes += std::mem::take(&mut self.page_offset);
             Gauge::default().measure(|| drop(self.steps.pop()));
         }

@@ -2,7 +2,7 @@
 
 use super::ValueType;
 
-/// Returns a write that creates an empty value for items with about this many bytes. Only sketches need one.
+/// Returns a write that creates an empty value for items with about this many bytes. Only sketches and series need one.
 pub fn create(value_type: ValueType, key: &str, bytes: usize) -> Option<String> {
     Some(match value_type {
         ValueType::Bloom => format!("BF.RESERVE {key} 0.01 {}", 1 + bytes * 3 / 4),
@@ -10,6 +10,7 @@ pub fn create(value_type: ValueType, key: &str, bytes: usize) -> Option<String> 
         ValueType::CountMin => format!("CMS.INITBYDIM {key} {} 4", 1 + bytes / 16),
         ValueType::TopK => format!("TOPK.RESERVE {key} 3 {} 4 0.9", 1 + bytes / 32),
         ValueType::TDigest => format!("TDIGEST.CREATE {key} COMPRESSION {}", 1 + bytes / 50),
+        ValueType::TimeSeries => format!("TS.CREATE {key} DUPLICATE_POLICY LAST LABELS bytes {bytes}"),
         _ => return None,
     })
 }
@@ -34,6 +35,10 @@ pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> St
         ValueType::Cuckoo => format!("CF.ADDNX {key} {text}{number}"),
         ValueType::CountMin => format!("CMS.INCRBY {key} {text}{number} {number}"),
         ValueType::TopK => format!("TOPK.ADD {key} {text}{number}"),
+        ValueType::TimeSeries => {
+            let sample = |at: u64| format!(" {key} {at} 0.{}", at.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            (0..=text.len() as u64 / 6).fold("TS.MADD".into(), |line, at| line + &sample(1000 * number + at))
+        }
         ValueType::TDigest => {
             (0..=text.len() / 16).fold(format!("TDIGEST.ADD {key}"), |line, at| format!("{line} {number}.{at}"))
         }
@@ -69,6 +74,9 @@ pub fn change_item(value_type: ValueType, key: &str, number: u64, text: &str) ->
         }
         ValueType::CountMin => {
             [format!("CMS.INCRBY {key} a 1 b {number}"), format!("CMS.MERGE {key} 2 {key} {key} WEIGHTS 2 -1")]
+        }
+        ValueType::TimeSeries => {
+            [format!("TS.DEL {key} {number}000 {number}003"), format!("TS.ADD {key} {number}002 1 ON_DUPLICATE SUM")]
         }
         ValueType::TopK => [format!("TOPK.ADD {key} a b {number}"), format!("TOPK.INCRBY {key} {number} 9")],
         ValueType::TDigest => [format!("TDIGEST.ADD {key} -{number}"), format!("TDIGEST.ADD {key} 1e300 {number}")],

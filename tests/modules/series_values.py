@@ -75,7 +75,7 @@ def query(random, end, aggregators, has_nan=False, most=3):
         if "twa" in names and has_nan:
             names = [name for name in names if not name.startswith("count")]
         is_aligned = random.random() < 0.4
-        allows_empty = "twa" not in names or not (has_nan or is_aligned or reverse and words[0])
+        allows_empty = "twa" not in names or not (has_nan or is_aligned or reverse and words[0] or words[1] <= end)
         words += ["ALIGN", random.randrange(50)] * is_aligned
         words += ["AGGREGATION", ",".join(names), random.randrange(1 + end // 25, 5 + end // 3)]
         words += ["BUCKETTIMESTAMP", random.choice(["start", "mid", "end"])] * (random.random() < 0.3)

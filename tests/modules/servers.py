@@ -54,17 +54,23 @@ class Client:
         return dict(line.partition(":")[::2] for line in self("INFO").decode().splitlines()).get(field)
 
 
+def free_port():
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return listener.getsockname()[1]
+
+
 class Server:
     """A server in a new directory. `prepare` can put files into this directory before the start."""
 
-    def __init__(self, binary, *options, prepare=None):
+    def __init__(self, binary, *options, prepare=None, is_node=False):
         self.temporary = tempfile.TemporaryDirectory(prefix="cairn-modules-")
         self.folder = Path(self.temporary.name)
         if prepare:
             prepare(self.folder)
-        with socket.socket() as listener:
-            listener.bind(("127.0.0.1", 0))
-            self.port = listener.getsockname()[1]
+        self.port = free_port()
+        if is_node:
+            options = (*options, "--cluster-enabled", "yes", "--cluster-port", free_port())
         common = ["--port", self.port, "--bind", "127.0.0.1", "--dir", self.folder, "--logfile", self.folder / "log"]
         self.process = subprocess.Popen([str(word) for word in (binary, *common, *options)], stderr=subprocess.DEVNULL)
 

@@ -22,6 +22,7 @@ fn wait_until_asleep(server: &Server) {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn an_idle_server_sleeps_until_work_is_due() {
     let server = Server::start_with(&["--save", "9 1", "--timeout", "10", "--notify-keyspace-events", "Ex"]);
     let (mut client, mut subscriber) = (server.client(), server.client());

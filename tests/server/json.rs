@@ -340,7 +340,7 @@ fn a_sync_is_refused_if_the_dialect_changes_during_the_handshake() {
 fn clients_find_the_module() {
     let server = Server::start_with(&["--loadmodule", "/opt/redis/rejson.so"]);
     let conversation = r#"
-        MODULE LIST                               => [["name" "ReJSON" "ver" :80800 "path" "" "args" []] _ _ _]
+        MODULE LIST                               => [["name" "ReJSON" "ver" :80800 "path" "" "args" []] _ _ _ _]
         INFO modules                              => contains "module:name=ReJSON,ver=80800,"
         COMMAND INFO json.set                     => [["json.set" :-4 [+write +denyoom +module] :1 :1 :1 [+@write +@json] _ _ _]]
         ACL SETUSER reader on nopass ~* +@json -@write

@@ -58,6 +58,7 @@ mod scripts;
 mod search;
 mod search_cluster;
 mod search_vectors;
+mod series;
 mod service;
 mod sets;
 mod sketches;

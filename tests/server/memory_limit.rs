@@ -147,6 +147,7 @@ fn used_bytes(client: &mut Client) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_save_evicts_no_keys() {
     let server = start_with_keys(&DataDirectory::new());
     let mut client = server.client();

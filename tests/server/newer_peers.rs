@@ -60,6 +60,15 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "search-max-search-results",
         "search-on-timeout",
         "search-timeout",
+        "ts-chunk-size-bytes", // from RedisTimeSeries, like the next eight
+        "ts-compaction-policy",
+        "ts-duplicate-policy",
+        "ts-encoding",
+        "ts-ignore-max-time-diff",
+        "ts-ignore-max-val-diff",
+        "ts-libmr-protocol",
+        "ts-num-threads",
+        "ts-retention-policy",
     ];
     let own = directives(&Server::start());
     let mut theirs = directives(&start_peer(Program::Valkey, &DataDirectory::new()));

@@ -525,13 +525,13 @@ fn a_snapshot_of_cairn_does_not_hide_newer_append_only_files() {
 #[test]
 fn commands_of_modules_are_refused_or_left_out() {
     let directory = Directory::new();
-    let lines = "GRAPH.QUERY v a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
+    let lines = "GRAPH.QUERY v a, MULTI, ex.set a 1, ex.set key 2, SET key 7, EXEC, SET b old, RENAME a b, \
                  SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, CL.THROTTLE d 1, DEL d";
     let lines: Vec<&str> = lines.split(", ").collect();
     fs::write(directory.path("file"), append_only_file(&lines)).unwrap();
     let import = ["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-modules"];
-    cairn(&import[..5]).expect(2, "CL with 0 keys, GRAPH with 1 keys, TS with 2 keys");
-    cairn(&import).expect(1, "The key \"b\" of the module TS is left out");
+    cairn(&import[..5]).expect(2, "CL with 0 keys, EX with 2 keys, GRAPH with 1 keys");
+    cairn(&import).expect(1, "The key \"b\" of the module EX is left out");
     check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]\nSELECT 1\nDBSIZE => :0");
 }
 

@@ -242,3 +242,25 @@ fn under_writes_each_key_counts_once_and_each_hit_matches() {
         writer.join().unwrap();
     });
 }
+
+#[test]
+fn the_deprecated_commands_write_and_read_hashes() {
+    let conversation = r#"
+        FT.CREATE i PREFIX 1 d: SCHEMA t TEXT n NUMERIC
+        FT.ADD i d:1 0.5 FIELDS t hello n 1              => +OK
+        FT.ADD i d:1 1 FIELDS t again                    => contains "already exists"
+        FT.ADD i d:2 1 REPLACE NOCREATE FIELDS n 1       => contains "does not exist"
+        FT.SAFEADD i d:1 1 REPLACE PAYLOAD p FIELDS t x  => +OK
+        FT.ADD i d:1 1 REPLACE PARTIAL FIELDS n 3        => +OK
+        FT.ADD i d:1 1 REPLACE IF @n>5 FIELDS n 4        => +NOADD
+        FT.ADD i other 1 FIELDS n 4                      => +OK
+        FT.MGET i d:1 other d:2                          => [["t" "x" "n" "3"] nil nil]
+        FT.DEL i other                                   => :1
+        FT.GET missing d:1                               => contains "Unknown index"
+    "#;
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, &[]);
+    check(&mut server.client(), conversation);
+    let stored = r#"HGETALL d:1 => ["t" "x" "__payload" "p" "n" "3" "__score" "1"]"#;
+    check(&mut server.kill_and_restart(&directory, &[]).client(), &format!("{stored}\nFT._DROPIFX i\nDBSIZE => :0"));
+}

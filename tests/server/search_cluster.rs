@@ -179,13 +179,17 @@ fn each_count_is_exact_or_an_error_under_writes_moves_and_kills() {
     check(&mut nodes[0].server.client(), CREATE);
     fill(&nodes, COUNT - 200);
     (0..200).for_each(|n| _ = run_on_owner(&nodes, &format!("HSET d:{{bar}}{n} n {n} color red")).unwrap());
+    let series = (0..COUNT).map(|n| format!("TS.CREATE {}{n} LABELS all 1", if n < 200 { "{bar}" } else { "s" }));
+    series.for_each(|line| _ = run_on_owner(&nodes, &line).unwrap());
     nodes[..3].iter().for_each(|node| check(&mut node.server.client(), "WAIT 1 0 => :1"));
     let (is_done, exact_count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let ask = |mut client: Client, lines: &[&str]| {
         for (round, line) in lines.iter().cycle().enumerate().take_while(|_| !is_done.load(Ordering::Relaxed)) {
             client.run(&format!("HSET d:{} name other{round}", round % 500));
             let reply = client.run(line);
-            if !reply.is_error() {
+            if !reply.is_error() && line.starts_with("TS.") {
+                assert_eq!(reply.items().len(), COUNT, "{line}");
+            } else if !reply.is_error() {
                 assert_eq!(reply.items()[0], Reply::Integer(COUNT as i64), "{line}");
                 let is_whole = reply.items().len() == 1 || reply.items().len() == COUNT + 1;
                 assert!(is_whole, "{line}: {} items", reply.items().len());
@@ -200,8 +204,10 @@ fn each_count_is_exact_or_an_error_under_writes_moves_and_kills() {
     std::thread::scope(|scope| {
         let _stop = SetOnDrop(&is_done);
         let clients = [nodes[1].server.client(), nodes[5].server.client()];
-        let lines: [&[&str]; 2] =
-            [&["FT.SEARCH i * LIMIT 0 0"], &["FT.AGGREGATE i * LOAD 1 color", "FT.SEARCH i * NOCONTENT LIMIT 0 1000"]];
+        let lines: [&[&str]; 2] = [
+            &["FT.SEARCH i * LIMIT 0 0", "TS.MGET FILTER all=1"],
+            &["FT.AGGREGATE i * LOAD 1 color", "FT.SEARCH i * NOCONTENT LIMIT 0 1000"],
+        ];
         clients.into_iter().zip(lines).for_each(|(client, lines)| _ = scope.spawn(move || ask(client, lines)));
         for _ in 0..3 {
             migrate(&nodes, 5061, [&nodes[0], &nodes[1]]);

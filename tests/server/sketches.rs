@@ -69,6 +69,17 @@ fn a_sketch_that_is_too_large_is_refused() {
     check(&mut Server::start().client(), conversation);
 }
 
+#[test]
+fn the_dump_of_a_sparse_filter_is_short() {
+    let server = Server::start();
+    let mut client = server.client();
+    check(&mut client, "BF.RESERVE sparse 0.001 2000000\nBF.ADD sparse item");
+    let payload = client.command(&["DUMP", "sparse"]);
+    assert!(payload.bytes().len() < 100_000, "{} bytes", payload.bytes().len());
+    client.command(&[&b"RESTORE"[..], b"copy", b"0", payload.bytes()]);
+    check(&mut client, "BF.MEXISTS copy item other => [:1 :0]");
+}
+
 /// The replica and the restarted server have the default settings, and no memory limit.
 #[test]
 fn replicas_and_replays_depend_on_neither_settings_nor_memory() {

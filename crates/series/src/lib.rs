@@ -25,7 +25,7 @@ pub use rule::{Change, Edit, Rule};
 pub use series::{Added, Deleted, Series};
 pub use settings::{DuplicatePolicy, Encoding, Ignore, Settings};
 pub use storage::ChunkInfo;
-pub use stored::{Field, Links, RDB_NAME, RDB_VERSION, RDB_VERSION_MIN, RdbWriter, Source};
+pub use stored::{Field, RDB_NAME, RDB_VERSION, RDB_VERSION_MIN, RdbWriter, Source};
 
 /// Limit for timestamps and for lengths of time. Both are milliseconds.
 pub const TIMESTAMP_MAX: u64 = i64::MAX as u64;

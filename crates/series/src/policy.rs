@@ -3,7 +3,7 @@
 //! ```text
 //! policy  rules, separated by `;`
 //! rule    aggregator:duration:retention[:alignment]
-//! time    digits and a unit: m (milliseconds), s, M (minutes), h or d
+//! time    digits and a unit: m (milliseconds), s, M (minutes), h or d; or 0
 //! ```
 
 use std::fmt;
@@ -84,6 +84,9 @@ fn words(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
 
 /// Returns milliseconds.
 fn parse_time(text: &[u8]) -> Result<u64, Error> {
+    if text == b"0" {
+        return Ok(0);
+    }
     let (unit, digits) = text.split_last().ok_or(Error::Invalid)?;
     check(!digits.is_empty() && digits.iter().all(u8::is_ascii_digit))?;
     let (_, unit_ms) = UNITS.into_iter().find(|known| known.0 == *unit).ok_or(Error::Invalid)?;

@@ -87,7 +87,8 @@ impl Rule {
         changes: &mut Vec<Change>,
     ) {
         let [first, last, old_open] = [*span.start(), *span.end(), old_newest].map(|it| self.buckets.index_of(it));
-        let open = samples.last().map_or(0, |newest| self.buckets.index_of(newest.timestamp));
+        // If no sample is left, the buckets before the span stay. Their samples have expired.
+        let open = samples.last().map_or(first, |newest| self.buckets.index_of(newest.timestamp));
 
         // Only the two outer buckets can still have samples.
         if first < open {
@@ -99,7 +100,9 @@ impl Rule {
         }
         if last >= old_open {
             // If the open bucket has lost all samples, an earlier bucket opens again.
-            self.delete_buckets(open..old_open, changes);
+            // The destination keeps what it has between this bucket and the span.
+            self.delete_buckets(open..old_open.min(open + 1), changes);
+            self.delete_buckets(first.max(open + 1)..old_open, changes);
             self.reopen(samples);
         }
     }

@@ -1,6 +1,7 @@
 //! A time series and its writes.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
+use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
@@ -108,8 +109,30 @@ impl Series {
         Ok(Added::Stored(changes))
     }
 
-    /// Adds a sample whose value is the newest value plus `amount`. An empty series counts as 0.
-    pub fn increment(&mut self, timestamp: u64, amount: f64) -> Result<Added, Error> {
+    /// Returns false if a sample with this timestamp certainly gives no [`Change`].
+    pub fn may_change_destinations(&self, timestamp: u64) -> bool {
+        // A stored form can have an open bucket without the newest sample.
+        let has_both = |open: &Range<u64>| {
+            open.contains(&timestamp) && self.newest().is_some_and(|it| open.contains(&it.timestamp))
+        };
+        !self.rules.iter().all(|rule| rule.open.as_ref().is_some_and(has_both))
+    }
+
+    /// Returns the addresses that the next sample probably writes, for a prefetch.
+    pub fn written_addresses(&self) -> impl Iterator<Item = *const u8> {
+        let rule =
+            self.rules.first().map(|rule| [ptr::from_ref(&rule.open).cast(), ptr::from_ref(&rule.accumulator).cast()]);
+        self.samples
+            .tail()
+            .last()
+            .map(|newest| ptr::from_ref(newest).cast())
+            .into_iter()
+            .chain(rule.into_iter().flatten())
+    }
+
+    /// Returns a sample whose value is the newest value plus `amount`. An empty series counts as 0.
+    /// The caller adds it with [`DuplicatePolicy::Last`].
+    pub fn incremented(&self, timestamp: u64, amount: f64) -> Result<Sample, Error> {
         check(!amount.is_nan())?;
         let newest = self.newest().unwrap_or(Sample { timestamp: 0, value: 0.0 });
         if timestamp < newest.timestamp {
@@ -118,13 +141,18 @@ impl Series {
         if newest.value.is_nan() {
             return Err(Error::NanIncrement);
         }
-        self.add(Sample { timestamp, value: canonical(newest.value + amount) }, DuplicatePolicy::Last)
+        Ok(Sample { timestamp, value: canonical(newest.value + amount) })
+    }
+
+    /// Returns true if the rule cannot compute the bucket of a timestamp again. Then a delete from there on fails.
+    pub fn has_expired_bucket(&self, rule: &Rule, timestamp: u64) -> bool {
+        rule.buckets.around(timestamp).start < self.samples.floor()
     }
 
     /// Deletes the samples from the timestamp `from` to the timestamp `to`, including both.
     pub fn delete(&mut self, from: u64, to: u64) -> Result<Deleted, Error> {
         check(from.max(to) <= TIMESTAMP_MAX)?;
-        if self.rules.iter().any(|rule| rule.buckets.around(from).start < self.samples.floor()) {
+        if self.rules.iter().any(|rule| self.has_expired_bucket(rule, from)) {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
@@ -179,6 +207,11 @@ impl Series {
     /// Returns false if there is no rule for the destination.
     pub fn remove_rule(&mut self, destination: &[u8]) -> bool {
         self.rules.extract_if(.., |rule| rule.destination() == destination).count() > 0
+    }
+
+    /// Removes the rules whose destination fails a test. It gets them in their order.
+    pub fn retain_rules(&mut self, mut test: impl FnMut(&[u8]) -> bool) {
+        self.rules.retain(|rule| test(rule.destination()));
     }
 
     /// Gives a rule a new destination, and removes another rule for that key. Returns false if `old` has no rule.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{
     Added, Aggregation, Aggregator, BUCKETS_MAX, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction,
-    DuplicatePolicy, Encoding, Error, Filter, Labels, Links, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
+    DuplicatePolicy, Encoding, Error, Filter, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
     TIMESTAMP_MAX,
 };
 use support::{Stored, bits_of, fields_of, load, parts_of, rebuild};
@@ -148,7 +148,7 @@ fn check_against(series: &Series, model: &BTreeMap<u64, u64>, random: &mut Rando
     assert_eq!(all_bits(series), expected);
     assert_eq!(series.sample_count(), expected.len());
     assert_eq!(series.oldest().map(|oldest| oldest.timestamp), expected.first().map(|sample| sample.0));
-    assert_eq!(all_bits(&load(&fields_of(series, b"key", Links::Omit), RDB_VERSION).unwrap()), expected);
+    assert_eq!(all_bits(&load(&fields_of(series, b"key"), RDB_VERSION).unwrap()), expected);
 
     let end = expected.last().map_or(1, |sample| sample.0 + 9);
     let (from, count) = (random.below(end), random.below(2000) as usize);
@@ -230,7 +230,7 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
 #[test]
 fn a_loaded_series_goes_on_like_its_original() {
     let mut original = full_series(&mut Random::new(), Encoding::Compressed);
-    let mut from_rdb = load(&fields_of(&original, b"key", Links::Keep), RDB_VERSION).unwrap();
+    let mut from_rdb = load(&fields_of(&original, b"key"), RDB_VERSION).unwrap();
     let mut from_parts = rebuild(&original.head(), &parts_of(&original)).unwrap();
     for timestamp in (2400..3000).step_by(3) {
         let changes = add(&mut original, timestamp, 2.5);
@@ -238,9 +238,6 @@ fn a_loaded_series_goes_on_like_its_original() {
         assert_eq!(add(&mut from_parts, timestamp, 2.5), changes);
     }
     assert_eq!((from_parts.head(), parts_of(&from_parts)), (original.head(), parts_of(&original)));
-
-    let dumped = load(&fields_of(&original, b"key", Links::Omit), RDB_VERSION).unwrap();
-    assert!(dumped.rules().is_empty() && dumped.source().is_none() && dumped.settings() == original.settings());
 }
 
 #[test]
@@ -248,12 +245,12 @@ fn older_versions_of_the_rdb_form_have_the_same_content() {
     let mut series = series_of([]);
     series.add_rule(b"sums", Aggregator::Sum, Buckets::new(10, 0).unwrap()).unwrap();
     add(&mut series, 5, 1.5);
-    let newest = fields_of(&series, b"key", Links::Keep);
+    let newest = fields_of(&series, b"key");
     let version_8 = [&newest[..18], &newest[19..]].concat();
     let version_7 = [&version_8[..9], &version_8[11..]].concat();
     let version_6 = [&version_7[..17], &[Stored::Integer(0)], &version_7[17..]].concat();
     for (version, fields) in [(8, version_8), (7, version_7), (6, version_6)] {
-        assert_eq!(fields_of(&load(&fields, version).unwrap(), b"key", Links::Keep), newest);
+        assert_eq!(fields_of(&load(&fields, version).unwrap(), b"key"), newest);
     }
     assert!(load(&newest, 5).is_err() && load(&newest, 10).is_err());
 }
@@ -271,7 +268,7 @@ fn a_large_series_is_stored_in_bounded_steps_and_a_clone_stays_unchanged() {
     assert!(rebuild(&snapshot.head(), &[parts[1].clone(), parts[0].clone()]).is_err());
     assert!(rebuild(&series_of([]).head(), &parts).is_err());
 
-    let mut writer = RdbWriter::start(snapshot, b"key", Links::Omit, &mut |_| {});
+    let mut writer = RdbWriter::start(snapshot, b"key", &mut |_| {});
     assert_eq!(std::iter::from_fn(|| writer.step(&mut |_| {}).then_some(())).count(), 4);
 }
 
@@ -339,7 +336,7 @@ fn damaged_stored_forms_give_an_error_or_a_working_series() {
     let mut random = Random::new();
     for encoding in [Encoding::Compressed, Encoding::Uncompressed] {
         let series = full_series(&mut random, encoding);
-        let whole = fields_of(&series, b"key", Links::Keep);
+        let whole = fields_of(&series, b"key");
         assert!((0..whole.len()).all(|length| load(&whole[..length], RDB_VERSION).is_err()));
         for round in 0..1500 {
             let (mut head, mut parts, mut fields) = (series.head(), parts_of(&series), whole.clone());

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 
 use cairn_series::{
     Added, Aggregation, Aggregator, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction, DuplicatePolicy,
-    Encoding, Error, Filter, Ignore, Labels, Links, Member, Query, RDB_VERSION, Rows, Sample, Series, Settings, group,
+    Encoding, Error, Filter, Ignore, Labels, Member, Query, RDB_VERSION, Rows, Sample, Series, Settings, group,
 };
 use support::{Stored, bits_of, fields_of, load};
 
@@ -97,7 +97,7 @@ fn check_fields(series: &Series, expected: &[&str], line_number: u32) -> Series 
 
     assert_eq!((series.settings(), series.source()), (loaded.settings(), loaded.source()), "line {line_number}");
     if !series.rules().is_empty() {
-        let [found, wanted] = [series, &loaded].map(|series| fields_of(series, b"key", Links::Keep));
+        let [found, wanted] = [series, &loaded].map(|series| fields_of(series, b"key"));
         let is_same = found.iter().zip(&wanted).all(|pair| match pair {
             (Stored::Double(one), Stored::Double(other)) => is_near_bits(*one, *other),
             (one, other) => one == other,
@@ -163,7 +163,8 @@ impl Keys {
                 return Ok(self.reply_to_add(added, timestamp));
             }
             ["INCRBY", key, amount, _, timestamp] => {
-                let added = self.get(key).increment(number(timestamp), number(amount))?;
+                let sample = self.get(key).incremented(number(timestamp), number(amount))?;
+                let added = self.get(key).add(sample, DuplicatePolicy::Last)?;
                 return Ok(self.reply_to_add(added, timestamp));
             }
             ["DEL", key, from, to] => {

@@ -198,6 +198,10 @@ pub fn drop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     run(cx, args, IfDone::Fail, |planner, indexes, args| planner.remove(indexes, args, Keys::Remove))
 }
 
+pub fn drop_if_present(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    run(cx, args, IfDone::Succeed, |planner, indexes, args| planner.remove(indexes, args, Keys::Remove))
+}
+
 /// FT.ALIASADD alias index
 pub fn alias_add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     run(cx, args, IfDone::Fail, Planner::add_alias)

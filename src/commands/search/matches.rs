@@ -12,6 +12,9 @@ use crate::engine::search::{LiveIndex, SlotAccess, SlotBusy};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
+pub(super) const REFUSED_SLOTS: ReplyError =
+    ReplyError::new("MISCONF Some slots are refused, so the index lacks their keys");
+
 /// The reason why a query has ended without a reply.
 pub(super) enum Stop {
     Failed(ReplyError),
@@ -76,7 +79,7 @@ pub(super) fn wait_until_complete(
 ) -> Result<(), Stop> {
     let hasher = engine.keyspace.hasher();
     if engine.slots.has_refused() {
-        return Err(ReplyError::new("MISCONF Some slots are refused, so the index lacks their keys").into());
+        return Err(REFUSED_SLOTS.into());
     }
     while !live.is_complete() {
         match access {

@@ -12,6 +12,7 @@ mod cluster;
 mod config;
 mod content;
 mod define;
+mod deprecated;
 mod explain;
 mod hits;
 mod hybrid;
@@ -20,6 +21,7 @@ mod matches;
 mod request;
 mod scan;
 mod selection;
+mod series;
 mod spelling;
 mod suggestions;
 mod task;
@@ -34,14 +36,18 @@ pub use call::{aggregate, hybrid, search, spell_check, tag_values};
 pub use cluster::testing::read_as_each_message;
 pub use cluster::{
     shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
+    shards_refresh,
 };
 pub use config::config;
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,
-    create_if_missing, dictionary_add, dictionary_del, drop, drop_index, drop_index_if_present, synonyms_update,
+    create_if_missing, dictionary_add, dictionary_del, drop, drop_if_present, drop_index, drop_index_if_present,
+    synonyms_update,
 };
+pub use deprecated::{document_add, document_del, document_get, documents_get, synonyms_add};
 pub use explain::{explain, explain_cli, profile};
 pub use info::{dictionary_dump, info, list, synonyms_dump};
+pub use series::{series_keys, series_newest, series_range, series_reverse_range};
 pub use suggestions::{suggestion_add, suggestion_del, suggestion_get, suggestion_len};
 pub use temporary::{expire, remove_idle_indexes};
 

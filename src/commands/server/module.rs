@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn modules_cannot_be_loaded() {
         let mut server = TestServer::new();
-        assert!(server.run("MODULE LIST").starts_with("*4\r\n*8\r\n$4\r\nname\r\n$6\r\nReJSON\r\n"));
+        assert!(server.run("MODULE LIST").starts_with("*5\r\n*8\r\n$4\r\nname\r\n$6\r\nReJSON\r\n"));
         assert!(server.run("MODULE LOAD x").starts_with(
             "-ERR MODULE command not allowed. If the enable-module-command option is set to \"local\", you can run it"
         ));

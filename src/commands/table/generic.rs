@@ -205,11 +205,11 @@ pub static ROWS: &[CommandSpec] = &[
     row("randomkey", 1, READONLY | TOUCHES_ARBITRARY_KEYS | SCANS_SLOTS, KEYSPACE, scan::randomkey)
         .doc("1.0.0", "Picks a key at random.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
-    row("rename", 3, WRITE, KEYSPACE, generic::rename)
+    row("rename", 3, WRITE | FOLLOWS_LINKS, KEYSPACE, generic::rename)
         .doc("1.0.0", "Renames a key, replacing any that has the new name.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, OW | UPDATE)])
         .args(&[key("key", 0), key("newkey", 1)]),
-    row("renamenx", 3, WRITE | FAST, KEYSPACE, generic::renamenx)
+    row("renamenx", 3, WRITE | FAST | FOLLOWS_LINKS, KEYSPACE, generic::renamenx)
         .doc("1.0.0", "Renames a key unless the new name is taken.", "O(1)")
         .history(&[("3.2.0", "Equal names are no error.")])
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, OW | INSERT)])

@@ -16,6 +16,7 @@ mod list;
 mod pubsub;
 mod scripting;
 mod search;
+mod series;
 mod server;
 mod set;
 mod sketch;
@@ -43,6 +44,7 @@ pub static GROUPS: &[&[CommandSpec]] = &[
     pubsub::ROWS,
     scripting::ROWS,
     search::ROWS,
+    series::ROWS,
     server::ROWS,
     set::ROWS,
     sketch::ROWS,

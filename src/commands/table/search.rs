@@ -2,7 +2,7 @@
 
 use crate::commands::search;
 use crate::execution::Handler;
-use crate::execution::keys::{ACCESS, DELETE, RO, RW, UPDATE, key_at};
+use crate::execution::keys::{ACCESS, DELETE, KeySpec, RO, RW, UPDATE, key_at, keys_from};
 use crate::execution::spec::*;
 
 const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
@@ -19,6 +19,13 @@ const fn of_stream(command: CommandSpec) -> CommandSpec {
     command.doc("2.0.0", "Repeats a change of an index on a replica.", "O(1)").system()
 }
 
+const fn adding(name: &'static str) -> CommandSpec {
+    row(name, -5, WRITE | DENYOOM, search::document_add)
+        .keys(DOCUMENT)
+        .doc("1.0.0", "Writes the hash of a document.", "O(N), N: fields")
+        .deprecated("2.0.0", "`HSET`")
+}
+
 /// A subcommand with which the nodes of a cluster ask each other.
 const fn of_shard(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
     CommandSpec { categories: 0, ..row(name, arity, flags | ADMIN | NOSCRIPT, handler) }.system()
@@ -30,6 +37,8 @@ const fn container(name: &'static str, flags: Flags, categories: Categories) -> 
 
 const CHANGES: Flags = WRITE | ALL_SLOTS;
 const ADDS: Flags = CHANGES | DENYOOM;
+
+const DOCUMENT: &[KeySpec] = &[key_at(2, RW | ACCESS | UPDATE)];
 
 const INDEX: ArgSpec = string("index");
 const KEY: ArgSpec = key("key", 0);
@@ -76,6 +85,7 @@ pub static ROWS: &[CommandSpec] = &[
     of_stream(row("ft._aliasdelifx", 2, CHANGES, search::alias_del_if_present)),
     of_stream(row("ft._alterifnx", -6, ADDS, search::alter_if_missing)),
     of_stream(row("ft._createifnx", -4, ADDS, search::create_if_missing)),
+    of_stream(dropping("ft._dropifx", search::drop_if_present)),
     of_stream(dropping("ft._dropindexifx", search::drop_index_if_present)),
     row("ft._expire", 2, CHANGES | NOSCRIPT | NO_MULTI, search::expire)
         .doc("2.0.0", "Removes a temporary index with its keys, if it is idle.", "O(N), N: removed keys")
@@ -121,12 +131,13 @@ pub static ROWS: &[CommandSpec] = &[
                 "Removes the keys of an index.",
                 "O(N), N: keys",
             ),
-            of_shard("query", -6, READONLY | SCANS_SLOTS | NO_MULTI, search::shard_query).doc(
+            of_shard("query", -5, READONLY | SCANS_SLOTS | NO_MULTI, search::shard_query).doc(
                 "2.0.0",
                 "Returns the part of this shard for a query.",
                 "O(N), N: matches",
             ),
         ]),
+    adding("ft.add"),
     row("ft.aggregate", -3, READONLY | SCANS_SLOTS, search::aggregate)
         .doc("1.1.0", "Groups, transforms and sorts the documents that match a query.", "O(N), N: matches")
         .args(&[
@@ -181,6 +192,10 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("1.1.0", "Returns the next rows of a cursor.", "O(N), N: rows")
                 .args(&[INDEX, CURSOR, integer("count").token("COUNT").optional()]),
         ]),
+    row("ft.del", -3, WRITE, search::document_del)
+        .keys(&[key_at(2, RW | DELETE)])
+        .doc("1.0.0", "Removes the key of a document.", "O(1)")
+        .deprecated("2.0.0", "`DEL`"),
     row("ft.dictadd", -3, ADDS, search::dictionary_add)
         .doc("1.4.0", "Adds words to a dictionary.", "O(N), N: all words")
         .args(WORDS),
@@ -203,6 +218,10 @@ pub static ROWS: &[CommandSpec] = &[
     row("ft.explaincli", -3, READONLY, search::explain_cli)
         .doc("1.0.0", "Like FT.EXPLAIN, with one element for each line.", "O(N), N: words")
         .args(QUERY),
+    row("ft.get", 3, READONLY, search::document_get)
+        .keys(&[key_at(2, RO | ACCESS)])
+        .doc("1.0.0", "Returns the fields of a document.", "O(N), N: fields")
+        .deprecated("2.0.0", "`HGETALL`"),
     row("ft.hybrid", -4, READONLY | SCANS_SLOTS, search::hybrid)
         .doc("8.4.0", "Combines the best hits of a text query with the nearest vectors.", "O(N), N: matches")
         .args(&[
@@ -216,6 +235,10 @@ pub static ROWS: &[CommandSpec] = &[
     row("ft.info", 2, READONLY, search::info)
         .doc("1.0.0", "Returns the definition and the state of an index.", "O(N), N: fields")
         .args(&[INDEX]),
+    row("ft.mget", -3, READONLY, search::documents_get)
+        .keys(&[keys_from(2, 1, RO | ACCESS)])
+        .doc("1.0.0", "Returns the fields of several documents.", "O(N), N: fields")
+        .deprecated("2.0.0", "`HGETALL`"),
     row("ft.profile", -5, READONLY | SCANS_SLOTS, search::profile)
         .doc("2.2.0", "Runs a query, and also returns its time and its plan.", "O(N), N: matches")
         .args(&[
@@ -225,6 +248,7 @@ pub static ROWS: &[CommandSpec] = &[
             string("query").token("QUERY"),
             string("option").optional().multiple(),
         ]),
+    adding("ft.safeadd"),
     row("ft.search", -3, READONLY | SCANS_SLOTS, search::search)
         .doc("1.0.0", "Counts the documents that match a query, and returns the first ones.", "O(N), N: matches")
         .args(&[
@@ -277,6 +301,9 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO)])
         .doc("1.0.0", "Returns the number of suggestions.", "O(1)")
         .args(&[KEY]),
+    row("ft.synadd", -1, 0, search::synonyms_add)
+        .doc("1.2.0", "Gives an error, as in Redis.", "O(1)")
+        .deprecated("2.0.0", "`FT.SYNUPDATE`"),
     row("ft.syndump", 2, READONLY, search::synonyms_dump)
         .doc("1.2.0", "Returns each synonym with its groups.", "O(N), N: words")
         .args(&[INDEX]),
@@ -286,4 +313,9 @@ pub static ROWS: &[CommandSpec] = &[
     row("ft.tagvals", 3, READONLY | SCANS_SLOTS, search::tag_values)
         .doc("1.0.0", "Returns the different tags in a field.", "O(N), N: documents")
         .args(&[INDEX, string("field")]),
+    row("search.clusterrefresh", -1, READONLY, search::shards_refresh).doc(
+        "2.0.0",
+        "Does nothing, because each node knows the shards.",
+        "O(1)",
+    ),
 ];

@@ -3,7 +3,7 @@
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::LockedSlots;
 use crate::store::indexer::INDEXED_DB;
-use crate::store::{DbRef, Keyspace};
+use crate::store::{DbIndex, DbRef, Keyspace};
 
 pub enum SlotAccess<'a, 'k> {
     /// For a thread of a pool. It waits for each slot, and lets the workers go first.
@@ -21,20 +21,23 @@ pub struct SlotBusy;
 impl SlotAccess<'_, '_> {
     /// Calls `read` with the indexed keys of a slot, while the slot is locked.
     pub fn read<R>(&mut self, id: SlotId, read: impl FnOnce(DbRef<'_>) -> R) -> Result<R, SlotBusy> {
+        self.read_db(id, INDEXED_DB, read)
+    }
+
+    /// Like [`SlotAccess::read`], for any database.
+    pub fn read_db<R>(&mut self, id: SlotId, db: DbIndex, read: impl FnOnce(DbRef<'_>) -> R) -> Result<R, SlotBusy> {
         match self {
             SlotAccess::Waiting(keyspace) => {
                 let slot = keyspace.lock(id);
-                let result = read(slot.db_or_empty(INDEXED_DB));
+                let result = read(slot.db_or_empty(db));
                 slot.unlock_fair();
                 Ok(result)
             }
             SlotAccess::Until(keyspace, must_stop) => {
                 let slot = keyspace.slot(id).try_lock_while(|| !must_stop()).ok_or(SlotBusy)?;
-                Ok(read(slot.db_or_empty(INDEXED_DB)))
+                Ok(read(slot.db_or_empty(db)))
             }
-            SlotAccess::Command(slots) => {
-                slots.with_slot(id, |slot| Some(read(slot.db_or_empty(INDEXED_DB)))).ok_or(SlotBusy)
-            }
+            SlotAccess::Command(slots) => slots.with_slot(id, |slot| Some(read(slot.db_or_empty(db)))).ok_or(SlotBusy),
         }
     }
 }

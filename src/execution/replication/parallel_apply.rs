@@ -28,8 +28,10 @@ use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::persistence_state::restriction;
 use crate::engine::propagation::effect::effect_bytes_for_request;
 use crate::engine::propagation::feeds::Propagator;
-use crate::engine::{Session, Worker};
-use crate::execution::spec::{BLOCKING, MIGRATES, RUNS_SCRIPT, SCANS_SLOTS, TOUCHES_ARBITRARY_KEYS, WRITE};
+use crate::engine::{Engine, Session, Worker};
+use crate::execution::spec::{
+    BLOCKING, FOLLOWS_LINKS, MIGRATES, RUNS_SCRIPT, SCANS_SLOTS, TOUCHES_ARBITRARY_KEYS, WRITE,
+};
 use crate::execution::{CommandLookup, Executor, effects, keys};
 use crate::log::transaction::TransactionBuffer;
 use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, RequestKind, RunConditions, StreamState};
@@ -74,8 +76,8 @@ impl ParallelApplier {
             Some(_) => StreamState::InTransaction,
             None => StreamState::BetweenUnits { database: session.db },
         };
-        let (lookup, databases) = (executor.lookup(), engine.keyspace.database_count());
-        let classify = |args: &[&[u8]], slots: &mut KeySlots| classify(lookup, databases, args, slots);
+        let lookup = executor.lookup();
+        let classify = |args: &[&[u8]], slots: &mut KeySlots| classify(lookup, &engine, args, slots);
         let run = match self.planner.plan(input, state, self.thread_count, classify) {
             Plan::Parallel(run) => run,
             Plan::Serial(bytes) => return ApplyProgress::Serial(bytes),
@@ -135,7 +137,7 @@ fn run_conditions(worker: &Worker, session: &Session) -> RunConditions {
 
 /// Returns the kind of a request. For a write, appends the slots of its keys.
 #[inline]
-fn classify(lookup: &CommandLookup, databases: DbIndex, args: &[&[u8]], slots: &mut KeySlots) -> RequestKind {
+fn classify(lookup: &CommandLookup, engine: &Engine, args: &[&[u8]], slots: &mut KeySlots) -> RequestKind {
     let Some(command) = lookup.resolve(args).ok().filter(|command| command.spec.accepts(args.len())) else {
         return RequestKind::Other;
     };
@@ -145,13 +147,14 @@ fn classify(lookup: &CommandLookup, databases: DbIndex, args: &[&[u8]], slots: &
             "exec" => RequestKind::Exec,
             "select" => parse_i64(args[1])
                 .and_then(|number| DbIndex::try_from(number).ok())
-                .filter(|number| *number < databases)
+                .filter(|number| *number < engine.keyspace.database_count())
                 .map_or(RequestKind::Other, RequestKind::Select),
             _ => RequestKind::Other,
         };
     }
     if command.has(BLOCKING | MIGRATES | RUNS_SCRIPT | SCANS_SLOTS | TOUCHES_ARBITRARY_KEYS)
         || command.needs_all_slots(args)
+        || command.has(FOLLOWS_LINKS) && !engine.cluster.is_enabled()
     {
         return RequestKind::Other;
     }

@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 
 use crate::execution::CommandLookup;
 use crate::execution::keys;
+use crate::execution::linked_slots::LINKED_WRITE_MARKER;
 use crate::execution::spec::{ADMIN, PUBSUB, RUNS_SCRIPT, WRITE};
 use crate::replication::stream_parser::Reach;
 
@@ -20,6 +21,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         "multi" => return Reach::Multi,
         "exec" => return Reach::Exec,
         "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
+        _ if args.len() == 2 && name.eq_ignore_ascii_case(LINKED_WRITE_MARKER) => return Reach::Unknown,
         _ if name.starts_with("function|") => return Reach::Catalog,
         _ if command.is_about_index() && command.has(WRITE) => {
             // FT.DROPINDEX DD also removes keys, but the stream has a separate DEL for each of them.
@@ -62,6 +64,8 @@ mod tests {
             ("SORT a STORE b", keys("ab", false)),
             ("SORT a BY weight* STORE b", Reach::Unknown),
             ("EVAL code 1 a", Reach::Unknown),
+            ("TS.ALTER a", Reach::Unknown),
+            ("TS.ALTER a RETENTION 1", keys("a", false)),
             ("OTHER a", Reach::Unknown),
             ("FUNCTION DELETE library", Reach::Catalog),
             ("SWAPDB 0 1", Reach::Everything),

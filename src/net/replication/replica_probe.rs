@@ -33,13 +33,14 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
             let mut options = replica.options.lock();
             options.is_unchecked = true;
             // No RDB version shows whether a replica has a module.
-            let of_modules = [Feature::Json, Feature::Search, Feature::VectorSets, Feature::Sketches];
+            let of_modules =
+                [Feature::Json, Feature::Search, Feature::VectorSets, Feature::Sketches, Feature::TimeSeries];
             options.rdb_content.missing.0 |= Features::from_iter(of_modules).0;
             drop(options);
             let (host, port) = replica.address();
             tracing::warn!(
                 "Cannot ask the replica {host}:{port} which commands it knows: {error}. After a write of newer data, it \
-                 needs a full sync, which an older Redis cannot load. JSON writes, indexes, vector sets and sketches \
+                 needs a full sync, which an older Redis cannot load. Writes for the types of modules and for indexes \
                  are refused. Let this server reach its port: check its bind and protected-mode."
             );
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::slot_copy_loader;
 use crate::base::clock;
@@ -114,6 +115,7 @@ impl<'e> NewDataSet<'e> {
             server.slots.accept_all(&server.keyspace);
             server.catalog.take_from(&self.content.catalog);
             server.open_indexes();
+            server.replication.has_linked_writes.store(false, Ordering::Relaxed);
             feeds.set_log(log.as_ref().map(|log| log.journal.clone() as _));
             if server.keyspace.is_tracking_active() {
                 let mut wakes = PendingWakes::for_background();

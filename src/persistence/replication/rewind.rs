@@ -107,6 +107,9 @@ pub fn plan(engine: &Engine, branch: Branch) -> Option<RewindPlan> {
     // Only a full sync repairs refused slots or a failed log.
     if engine.slots.has_refused() || engine.effect_sink().is_some_and(|log| log.has_failed()) {
         return None;
+    } else if engine.replication.has_linked_writes.load(Ordering::Relaxed) {
+        tracing::info!("A rewind is impossible, because rules of time series link different slots.");
+        return None;
     }
     let (lookup, mut diverged, mut added) =
         (CommandLookup::for_stream(&engine.config.load()), DivergedSlots::default(), Ok(()));

@@ -14,7 +14,7 @@ pub fn uses_only_declared_keys(lookup: &CommandLookup, args: &Values<'_>) -> boo
         return true;
     }
     let Some(command) = command_of(lookup, args) else { return false };
-    if uses_all_slots(lookup, args) || command.spec.needs_all_slots.is_some() {
+    if uses_all_slots(lookup, args) || command.spec.needs_all_slots.is_some() || command.usually_follows_links() {
         return false;
     }
     match command.key_positions {

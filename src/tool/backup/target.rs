@@ -12,8 +12,8 @@ use crate::rdb::{RdbValue, SavedKey};
 use crate::store::{EntryRef, ValueType};
 use crate::tool::cluster::client::Client;
 use crate::types::rebuild::{emit_rebuild_commands, emit_restore, emit_string_in_parts};
-use crate::types::sketch;
 use crate::types::vector_set::LOAD_COMMAND;
+use crate::types::{series, sketch};
 
 const REQUEST_DIRECTIVE: &str = "client-query-buffer-limit";
 const ARGUMENT_DIRECTIVE: &str = "proto-max-bulk-len";
@@ -108,6 +108,9 @@ impl Abilities {
                 emit_restore(entry.view(), key, emit)
             }
             None if entry.view().value_type().is_sketch() && self.lacks(sketch::LOAD_COMMAND.as_bytes()) => {
+                emit_restore(entry.view(), key, emit)
+            }
+            None if entry.view().has_type(ValueType::TimeSeries) && self.lacks(series::LOAD_COMMAND.as_bytes()) => {
                 emit_restore(entry.view(), key, emit)
             }
             None => emit_rebuild_commands(entry.view(), key, emit),

@@ -5,6 +5,7 @@ pub(crate) mod checksum_reader;
 pub mod error;
 pub mod format;
 pub(crate) mod module_data;
+pub(super) mod module_fields;
 pub(crate) mod primitives;
 mod skip;
 pub mod value;

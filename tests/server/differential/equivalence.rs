@@ -137,9 +137,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
             let shared: Vec<Reply> = ours.iter().filter(|name| name.bytes() != b"script|show").cloned().collect();
             same_members(&shared, theirs)
         }
-        // The oracle runs without the modules for JSON, search and sketches.
+        // The oracle runs without the modules for JSON, search, sketches and time series.
         (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
-            let of_modules = ["json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest"].map(Reply::bulk);
+            let of_modules =
+                ["json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest", "timeseries"].map(Reply::bulk);
             same_members(ours, &[&theirs[..], &of_modules].concat())
         }
         // Generated passwords are random.
@@ -182,9 +183,13 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
         // The oracle has only vector sets.
-        (b"MODULE", Reply::Array(ours), Reply::Array(_)) => {
-            ours.iter().map(|module| module.field("name").text()).eq(["ReJSON", "search", "vectorset", "bf"])
-        }
+        (b"MODULE", Reply::Array(ours), Reply::Array(_)) => ours.iter().map(|module| module.field("name").text()).eq([
+            "ReJSON",
+            "search",
+            "vectorset",
+            "bf",
+            "timeseries",
+        ]),
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {
             !tested.is_error() && !oracle.is_error()

@@ -79,8 +79,14 @@ const VECTOR_SET_READS: &str = "
     VCARD j; VDIM j; VEMB j 1; VGETATTR j 1; VINFO j; VISMEMBER j 1; VLINKS j 1; VRANDMEMBER j; VRANGE j - +;
     VSIM j ELE 1";
 
-/// For each sketch: the command that creates it, its writes, and its reads.
-const SKETCHES: [[&str; 3]; 5] = [
+/// For time series and each sketch: the command that creates it, its writes, and its reads.
+const MODULE_TYPES: [[&str; 3]; 6] = [
+    [
+        "TS.CREATE j",
+        "TS.ADD j 1 1; TS.ALTER j RETENTION 1; TS.CREATERULE j other AGGREGATION avg 1; TS.DECRBY j 1; TS.DEL j 1 2;
+         TS.INCRBY j 1; TS.MADD j 1 1",
+        "TS.GET j; TS.INFO j; TS.RANGE j - +; TS.REVRANGE j - +",
+    ],
     [
         "BF.ADD j a",
         "BF.ADD j b; BF.MADD j b; BF.INSERT j ITEMS b; BF.LOADCHUNK j 2 x",
@@ -106,6 +112,14 @@ const NOT_COMPARED: &[(&str, &str)] = &[
     ("cf.reserve", "fails for an existing key"),
     ("cms.initbyprob", "fails for an existing key"),
     ("sketch._load", "only logs and moves have it"),
+    ("ft.add", "finds keys as HSET does"),
+    ("ft.del", "removes its key"),
+    ("ft.get", "finds keys as HGETALL does"),
+    ("ft.mget", "finds keys as HGETALL does"),
+    ("ft.safeadd", "finds keys as HSET does"),
+    ("ts._edit", "only logs have it"),
+    ("ts._load", "only logs and moves have it"),
+    ("ts.deleterule", "finds keys as TS.CREATERULE does"),
     ("clusterscan", "its key is a cursor"),
     ("delifeq", "only Valkey has it"),
     ("evalsha", "finds keys as EVAL does"),
@@ -256,8 +270,8 @@ fn each_command_for_vector_sets_is_one_use_and_only_writes_count_for_lrm() {
 }
 
 #[test]
-fn each_command_for_sketches_is_one_use_and_only_writes_count_for_lrm() {
-    for [create, writes, reads] in SKETCHES {
+fn each_command_for_series_and_sketches_is_one_use_and_only_writes_count_for_lrm() {
+    for [create, writes, reads] in MODULE_TYPES {
         assert_one_use(&create.split(' ').collect::<Vec<_>>(), writes, reads);
     }
 }
@@ -303,7 +317,7 @@ fn each_command_with_keys_is_compared() {
         let has_call =
             [CALLS, JSON_WRITES, JSON_READS, SUGGESTION_WRITES, SUGGESTION_READS, VECTOR_SET_WRITES, VECTOR_SET_READS]
                 .into_iter()
-                .chain(SKETCHES.into_iter().flatten())
+                .chain(MODULE_TYPES.into_iter().flatten())
                 .flat_map(calls)
                 .any(|call| call.starts_with(&start));
         has_call == NOT_COMPARED.iter().any(|(other, _)| other == name)

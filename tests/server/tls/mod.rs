@@ -288,6 +288,7 @@ fn an_unusable_file_of_dh_parameters_causes_only_a_warning() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_stalled_handshake_delays_nobody_and_ends() {
     let made = Certificates::new();
     let TlsServer { server: _server, port } = made.start(Program::Cairn, "");

@@ -30,7 +30,7 @@ struct Bucket {
 /// Finds the closest samples that are not NaN. As in Redis, the filters of the query do not apply to them.
 struct Neighbors<'a> {
     finder: Finder<'a>,
-    /// Result of the last call of `around`. It also holds for other timestamps between these two samples.
+    /// The last result of `around`. It is valid for each timestamp between these two samples.
     known: Option<[Option<Sample>; 2]>,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Aggregating<'a> {
         if self.is_forward() { [start, end] } else { [end, start] }
     }
 
-    /// Returns the closest sample on one side of the part of a bucket that the query covers, if an aggregator uses it.
+    /// Returns the nearest sample before or after the queried part of the bucket. Returns `None` without `twa`.
     fn neighbor(&mut self, bucket: &Range<u64>, is_newer: bool) -> Option<Sample> {
         let finder = &mut self.neighbors.as_mut()?.finder;
         if is_newer {

@@ -1,5 +1,6 @@
 //! The options of TS.RANGE and its relatives.
 
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use crate::{Aggregator, Buckets, Direction, Error, TIMESTAMP_MAX, check};
@@ -62,8 +63,19 @@ impl Query {
         check(self.from.max(self.to) <= TIMESTAMP_MAX && (1..=AGGREGATORS_MAX).contains(&self.width()))
     }
 
+    /// Returns the query that [`crate::Series::range_for_group`] runs. Redis computes the buckets of a group forward,
+    /// even for a query in reverse. That changes `first` and `last`.
+    pub fn for_member(&self) -> Cow<'_, Query> {
+        match (self.direction, &self.aggregation) {
+            (Direction::Reverse, Some(_)) => {
+                Cow::Owned(Query { direction: Direction::Forward, count: usize::MAX, ..self.clone() })
+            }
+            _ => Cow::Borrowed(self),
+        }
+    }
+
     /// Returns the number of values in a row.
-    pub(super) fn width(&self) -> usize {
+    pub fn width(&self) -> usize {
         self.aggregation.as_ref().map_or(1, |aggregation| aggregation.aggregators.len())
     }
 }

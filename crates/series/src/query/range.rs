@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::aggregate::Aggregating;
-use crate::storage::{Finder, Run};
+use crate::storage::{BLOCK_MAX, Finder, Run};
 use crate::{BUCKETS_MAX, Direction, Error, Query, Rows, Sample, Series, TIMESTAMP_MAX, check};
 
 impl Series {
@@ -11,9 +11,7 @@ impl Series {
     /// series. It counts only if it is newer than all samples.
     pub fn range(&self, query: &Query, latest: Option<Sample>) -> Result<Rows, Error> {
         query.check()?;
-        if self.bucket_count(query, latest) > BUCKETS_MAX {
-            return Err(Error::TooManyBuckets);
-        }
+        self.check_bucket_count(query, latest)?;
         let (latest, mut rows) = (self.if_newest(latest), Rows::new(query.width()));
         if query.count == 0 || query.from > query.to {
             return Ok(rows);
@@ -35,17 +33,14 @@ impl Series {
     }
 
     /// Returns the rows of a series for [`crate::group`]. Fails if the query has several aggregators.
-    ///
-    /// Redis computes the buckets of a group forward, even for a query in reverse. That changes `first` and `last`.
     pub fn range_for_group(&self, query: &Query, latest: Option<Sample>) -> Result<Rows, Error> {
         check(query.width() == 1)?;
-        if query.direction == Direction::Forward || query.aggregation.is_none() {
-            return self.range(query, latest);
+        let of_member = query.for_member();
+        let mut rows = self.range(&of_member, latest)?;
+        if of_member.direction != query.direction {
+            rows.reverse();
+            rows.truncate(query.count);
         }
-        let mut rows =
-            self.range(&Query { direction: Direction::Forward, count: usize::MAX, ..query.clone() }, latest)?;
-        rows.reverse();
-        rows.truncate(query.count);
         Ok(rows)
     }
 
@@ -61,6 +56,20 @@ impl Series {
         }
         let count = aggregation.buckets.index_of(to) - aggregation.buckets.index_of(from) + 1;
         count.min(query.count as u64).saturating_mul(query.width() as u64)
+    }
+
+    pub fn check_bucket_count(&self, query: &Query, latest: Option<Sample>) -> Result<(), Error> {
+        if self.bucket_count(query, latest) > BUCKETS_MAX { Err(Error::TooManyBuckets) } else { Ok(()) }
+    }
+
+    /// Estimates the number of samples and buckets that a query visits. It decodes nothing.
+    pub fn cost(&self, query: &Query, latest: Option<Sample>) -> u64 {
+        let sample_count = match (&query.timestamps, self.samples.count_bound(query.from, query.to)) {
+            (Some(timestamps), bound) => timestamps.len() + bound.min(timestamps.len() * BLOCK_MAX),
+            (None, bound) if query.aggregation.is_none() && query.values.is_none() => bound.min(query.count),
+            (None, bound) => bound * query.width(),
+        };
+        self.bucket_count(query, latest).saturating_add(sample_count as u64)
     }
 
     fn if_newest(&self, sample: Option<Sample>) -> Option<Sample> {

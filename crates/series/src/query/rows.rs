@@ -43,5 +43,7 @@ impl Rows {
     pub(super) fn truncate(&mut self, count: usize) {
         self.timestamps.truncate(count);
         self.values.truncate(self.len() * self.width);
+        self.timestamps.shrink_to_fit();
+        self.values.shrink_to_fit();
     }
 }

@@ -11,7 +11,7 @@ use crate::bytes::{put_varint, take_varint};
 use crate::{ARC_BYTES, Error, TIMESTAMP_MAX, check};
 
 /// Limit for the number of samples in a block.
-pub(super) const BLOCK_MAX: usize = 1024;
+pub(crate) const BLOCK_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Block {

@@ -7,7 +7,7 @@ mod run;
 mod samples;
 mod values;
 
-pub(crate) use block::Block;
+pub(crate) use block::{BLOCK_MAX, Block};
 pub(crate) use finder::Finder;
 pub(crate) use run::Run;
 pub use samples::ChunkInfo;

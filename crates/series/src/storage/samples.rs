@@ -53,6 +53,12 @@ impl Samples {
         self.sealed_count + self.tail.len() - partly_expired.map_or(0, |block| block.count - self.decoded(0).len())
     }
 
+    /// Returns a number that is at least the number of samples in a span.
+    pub(crate) fn count_bound(&self, from: u64, to: u64) -> usize {
+        let chunk_count = (self.chunk_of(to) + 1).saturating_sub(self.chunk_of(from));
+        (self.sealed_count + self.tail.len()).min(chunk_count * BLOCK_MAX)
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         self.sealed_bytes + self.blocks.capacity() * size_of::<Block>() + self.tail.capacity() * size_of::<Sample>()
     }
@@ -80,7 +86,8 @@ impl Samples {
         }])
     }
 
-    /// Gives the samples of a span to `visit`, one chunk at a time, until `visit` breaks. No call is empty.
+    /// Gives the samples of a span to `visit`, one chunk at a time, until `visit` breaks.
+    /// `visit` always gets at least one sample.
     pub(crate) fn scan(
         &self,
         span: &RangeInclusive<u64>,

@@ -7,4 +7,4 @@ mod rdb;
 mod rules;
 
 pub use fields::{Field, Source};
-pub use rdb::{Links, RDB_NAME, RDB_VERSION, RDB_VERSION_MIN, RdbWriter};
+pub use rdb::{RDB_NAME, RDB_VERSION, RDB_VERSION_MIN, RdbWriter};

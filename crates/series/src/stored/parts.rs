@@ -12,10 +12,10 @@
 use super::rdb::{read_description, write_description};
 use crate::bytes::{put_text, put_varint, take, take_text, take_varint};
 use crate::storage::{Block, Loader, TAIL_MAX};
-use crate::{Error, Field, Links, Sample, Series, Source, check};
+use crate::{Error, Field, Sample, Series, Source, check};
 
 const VERSION: u8 = 1;
-/// The version of the RDB form whose description is in the head.
+/// The head stores the description in this RDB version.
 const DESCRIPTION_VERSION: u8 = 9;
 /// A part is larger only if it has a single block. The largest block has less than 17,000 bytes.
 const PART_BYTES: usize = 16 << 10;
@@ -31,7 +31,7 @@ impl Series {
             Field::Double(double) => head.extend(double.to_le_bytes()),
             Field::Text(text) => put_text(&mut head, text),
         };
-        write_description(self, tail.len(), Links::Keep, out);
+        write_description(self, tail.len(), out);
         out(Field::Integer(tail.len() as u64));
         tail.iter().flat_map(|sample| [Field::Integer(sample.timestamp), Field::Double(sample.value)]).for_each(out);
         head

@@ -34,15 +34,6 @@ const COMPRESSED_SAMPLE_BYTES: usize = 2;
 /// Limit for the number of samples in one step of the writer.
 const STEP_MAX: usize = 4096;
 
-/// The rules and the source key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Links {
-    /// For an RDB file.
-    Keep,
-    /// For DUMP.
-    Omit,
-}
-
 /// Writes the fields of a snapshot in steps.
 pub struct RdbWriter {
     series: Series,
@@ -55,7 +46,7 @@ pub struct RdbWriter {
 
 impl RdbWriter {
     /// Writes the fields that come before the chunks.
-    pub fn start(series: Series, key: &[u8], links: Links, out: &mut dyn FnMut(Field<'_>)) -> Self {
+    pub fn start(series: Series, key: &[u8], out: &mut dyn FnMut(Field<'_>)) -> Self {
         let sample_bytes = match series.settings.encoding {
             Encoding::Compressed => COMPRESSED_SAMPLE_BYTES,
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
@@ -63,7 +54,7 @@ impl RdbWriter {
         let chunk_length = (series.settings.chunk_bytes as usize / sample_bytes).min(STEP_MAX);
         let count = series.sample_count();
         out(Field::Text(key));
-        write_description(&series, count, links, out);
+        write_description(&series, count, out);
         out(Field::Integer(count.div_ceil(chunk_length).max(1) as u64));
         Self { series, chunk_length, unwritten_count: count, next_timestamp: 0, is_complete: false }
     }
@@ -128,7 +119,7 @@ impl Series {
     }
 }
 
-pub(super) fn write_description(series: &Series, sample_count: usize, links: Links, out: Out<'_>) {
+pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'_>) {
     let settings = &series.settings;
     let encoding = match settings.encoding {
         Encoding::Compressed => COMPRESSED,
@@ -136,10 +127,7 @@ pub(super) fn write_description(series: &Series, sample_count: usize, links: Lin
     };
     let newest = series.newest().unwrap_or(Sample { timestamp: 0, value: 0.0 });
     let policy = settings.duplicate_policy.map_or(0, |policy| code_of(policy, &DuplicatePolicy::ALL));
-    let (source_key, rules) = match links {
-        Links::Keep => (series.source(), series.rules()),
-        Links::Omit => (None, &[][..]),
-    };
+    let (source_key, rules) = (series.source(), series.rules());
     write_integers([settings.retention_ms, settings.chunk_bytes.into(), encoding, newest.timestamp], out);
     out(Field::Double(newest.value));
     write_integers([sample_count as u64, policy, source_key.is_some().into()], out);

@@ -1,7 +1,7 @@
 //! Stored forms as lists of fields.
 #![allow(dead_code, reason = "each test program uses a part")]
 
-use cairn_series::{Error, Field, Links, Query, RdbWriter, Series, Source};
+use cairn_series::{Error, Field, Query, RdbWriter, Series, Source};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stored {
@@ -11,7 +11,7 @@ pub enum Stored {
     Text(Vec<u8>),
 }
 
-pub fn fields_of(series: &Series, key: &[u8], links: Links) -> Vec<Stored> {
+pub fn fields_of(series: &Series, key: &[u8]) -> Vec<Stored> {
     let mut fields = Vec::new();
     let out = &mut |field: Field<'_>| {
         fields.push(match field {
@@ -20,7 +20,7 @@ pub fn fields_of(series: &Series, key: &[u8], links: Links) -> Vec<Stored> {
             Field::Text(text) => Stored::Text(text.to_vec()),
         });
     };
-    let mut writer = RdbWriter::start(series.clone(), key, links, out);
+    let mut writer = RdbWriter::start(series.clone(), key, out);
     while writer.step(out) {}
     fields
 }

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use cairn_search::{Definition, Definitions, ItemName, NamedDefinition};
+use cairn_search::{Definition, Definitions, ItemName};
 
-use super::messages::{Question, ShardAnswer};
+use super::messages::{IndexSubject, Question, ShardAnswer, Subject};
 use super::shard;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -16,6 +16,7 @@ use crate::commands::search::NO_INDEX;
 use crate::commands::search::call::{Call, Deadline, FINISH_MS, Runner};
 use crate::commands::search::matches::Stop;
 use crate::commands::search::selection::Selection;
+use crate::commands::search::series::SeriesSubject;
 use crate::commands::search::task::{Kind, Task};
 use crate::engine::search::shards::{DAMAGED_MESSAGE, ShardError};
 use crate::engine::search::{SlotAccess, exchange};
@@ -57,8 +58,11 @@ pub(in crate::commands::search) fn coordinate(
         let task = Task::parse(kind, args, call.settings, &index)?;
         runner.leave_worker_if(task.reads_dictionaries())?;
         let Selection { timeout_ms, allows_part, .. } = *task.selection();
-        let mut rounds =
-            Rounds { call, kind, args, index: &index, known: &mut known, deadline: &deadline, allows_part };
+        let version = known.version(&ItemName::Index(index.name.clone())).expect("the index is known");
+        let (name, fingerprint) = (index.name.clone(), index.definition.fingerprint());
+        let (subject, slots) =
+            (Subject::Index(IndexSubject { kind, name, version, fingerprint }), slots_of(&index.definition));
+        let mut rounds = Rounds { call, args, subject, slots, known: &mut known, deadline: &deadline, allows_part };
         // Each shard needs time to finish its partial results.
         match rounds
             .collect_parts(runner, timeout_ms.map(|ms| ms.saturating_add(if allows_part { FINISH_MS } else { 0 })))
@@ -72,6 +76,19 @@ pub(in crate::commands::search) fn coordinate(
     }
 }
 
+/// Returns the parts of all shards for a query of time series.
+pub(in crate::commands::search) fn collect_series_parts(
+    call: &Call,
+    subject: SeriesSubject,
+    runner: &mut Runner<'_, '_>,
+    args: &[&[u8]],
+) -> Result<Vec<Vec<u8>>, Stop> {
+    let (subject, slots) = (Subject::Series(subject), SlotSet::all());
+    let (known, deadline) = (&mut Cow::Owned(Definitions::default()), &Deadline::default());
+    Rounds { call, args, subject, slots, known, deadline, allows_part: false }
+        .collect_parts(runner, Some(call.settings.timeout_ms).filter(|ms| *ms > 0))
+}
+
 /// Returns the slots that can have keys of an index. A prefix with a whole hash tag has only one.
 fn slots_of(definition: &Definition) -> SlotSet {
     let slot_of = |prefix: &Vec<u8>| {
@@ -81,12 +98,12 @@ fn slots_of(definition: &Definition) -> SlotSet {
     definition.prefixes.iter().map(slot_of).collect::<Option<_>>().unwrap_or_else(SlotSet::all)
 }
 
-/// The questions for one version of a definition.
+/// The questions for one version of a definition, or for time series.
 struct Rounds<'a, 'd> {
     call: &'a Call,
-    kind: Kind,
     args: &'a [&'a [u8]],
-    index: &'a NamedDefinition,
+    subject: Subject,
+    slots: SlotSet,
     known: &'a mut Cow<'d, Definitions>,
     deadline: &'a Deadline,
     allows_part: bool,
@@ -95,7 +112,7 @@ struct Rounds<'a, 'd> {
 impl Rounds<'_, '_> {
     /// Asks until each slot has an answer. Fails with [`Stop::Outdated`] if it has learned a newer definition.
     fn collect_parts(&mut self, runner: &mut Runner<'_, '_>, timeout_ms: Option<u64>) -> Result<Vec<Vec<u8>>, Stop> {
-        let (mut coverage, mut parts) = (Coverage::new(slots_of(&self.index.definition)), Vec::new());
+        let (mut coverage, mut parts) = (Coverage::new(self.slots.clone()), Vec::new());
         let (mut pause_ms, mut failing_since_ms, mut has_gap) = (PAUSE_MS[0], None, false);
         while !coverage.is_complete() {
             redirect::check_readable(runner.engine)?;
@@ -159,9 +176,7 @@ impl Rounds<'_, '_> {
         if !assignments.is_empty() {
             runner.require_pool()?;
         }
-        let version = self.known.version(&ItemName::Index(self.index.name.clone())).expect("the index is known");
-        let (kind, fingerprint) = (self.kind, self.index.definition.fingerprint());
-        let question = |assignment| Question { kind, index: self.index.name.clone(), version, fingerprint, assignment };
+        let question = |assignment| Question { subject: self.subject.clone(), assignment };
         let send = |(node, assignment)| {
             let question = question(assignment);
             let wait = engine.ask_shard(node, &[&[&b"QUERY"[..], &question.encode(self.call)], self.args].concat());
@@ -191,7 +206,8 @@ impl Rounds<'_, '_> {
     /// Called if a node has another version of the definition. Fails with [`Stop::Outdated`] if a newer one exists.
     /// Otherwise updates the node, and returns a reason for the next round.
     fn sync_definition_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
-        let (engine, name) = (runner.engine, &ItemName::Index(self.index.name.clone()));
+        let Subject::Index(index) = &self.subject else { return Err(DAMAGED_MESSAGE.into()) };
+        let (engine, name) = (runner.engine, &ItemName::Index(index.name.clone()));
         let version = self.known.version(name);
         self.known.to_mut().merge(&engine.catalog.current().indexes);
         if self.known.version(name) != version {

@@ -4,21 +4,62 @@ use cairn_search::{Decoder, Encoder, Version};
 
 use crate::cluster::coverage::{Assignment, Remainder};
 use crate::commands::search::call::Call;
+use crate::commands::search::series::SeriesSubject;
 use crate::commands::search::task::Kind;
+use crate::commands::series::selection;
 use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
-const FORMAT: u64 = 3;
+const FORMAT: u64 = 4;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {
+    pub subject: Subject,
+    pub assignment: Assignment,
+}
+
+#[derive(Clone)]
+pub(super) enum Subject {
+    Index(IndexSubject),
+    Series(SeriesSubject),
+}
+
+#[derive(Clone)]
+pub(super) struct IndexSubject {
     pub kind: Kind,
     /// The name of the index, and the version of its definition.
-    pub index: Vec<u8>,
+    pub name: Vec<u8>,
     pub version: Version,
     /// Definitions from the files of Redis have no versions. This hash shows if they differ.
     pub fingerprint: u64,
-    pub assignment: Assignment,
+}
+
+impl Subject {
+    fn encode(&self, encoder: &mut Encoder) {
+        match self {
+            Subject::Index(IndexSubject { kind, name, version, fingerprint }) => {
+                [0, *kind as u64, *fingerprint].into_iter().for_each(|number| encoder.number(number));
+                encoder.bytes(name);
+                version.encode(encoder);
+            }
+            Subject::Series(SeriesSubject { kind, db }) => {
+                [1, *kind as u64, (*db).into()].into_iter().for_each(|number| encoder.number(number));
+            }
+        }
+    }
+
+    fn decode(decoder: &mut Decoder<'_>) -> Option<Subject> {
+        match (decoder.number()?, decoder.number()? as usize, decoder.number()?) {
+            (0, kind, fingerprint) => {
+                let (name, version) = (decoder.bytes()?.to_vec(), Version::decode(decoder)?);
+                Some(Subject::Index(IndexSubject { kind: *Kind::ALL.get(kind)?, name, version, fingerprint }))
+            }
+            (1, kind, db) => {
+                Some(Subject::Series(SeriesSubject { kind: *selection::Kind::ALL.get(kind)?, db: db.try_into().ok()? }))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Question {
@@ -26,10 +67,7 @@ impl Question {
     pub fn encode(&self, call: &Call) -> Vec<u8> {
         let mut encoder = Encoder::default();
         encoder.number(FORMAT);
-        encoder.number(self.kind as u64);
-        encoder.bytes(&self.index);
-        self.version.encode(&mut encoder);
-        encoder.number(self.fingerprint);
+        self.subject.encode(&mut encoder);
         self.assignment.encode(&mut encoder);
         encoder.number((call.protocol == Protocol::Resp3).into());
         encoder.list(&call.key_patterns, |encoder, patterns| encoder.list(patterns, |encoder, it| encoder.bytes(it)));
@@ -45,9 +83,7 @@ impl Question {
     pub fn decode(message: &[u8], call: &mut Call) -> Option<Question> {
         Decoder::read_all(message, |decoder| {
             decoder.number().filter(|format| *format == FORMAT)?;
-            let (kind, index) = (*Kind::ALL.get(decoder.number()? as usize)?, decoder.bytes()?.to_vec());
-            let (version, fingerprint, assignment) =
-                (Version::decode(decoder)?, decoder.number()?, Assignment::decode(decoder)?);
+            let (subject, assignment) = (Subject::decode(decoder)?, Assignment::decode(decoder)?);
             call.protocol = if decoder.number()? == 1 { Protocol::Resp3 } else { Protocol::Resp2 };
             let mut patterns: Vec<_> = decoder.list(|decoder| decoder.list(|it| it.bytes().map(<[u8]>::to_vec)))?;
             call.key_patterns = patterns.pop();
@@ -55,7 +91,7 @@ impl Question {
             call.settings.timeout_ms = decoder.number()?;
             call.settings.results_max = decoder.number().filter(|count| *count <= i64::MAX as u64)? as usize;
             call.settings.allows_part = decoder.number()? == 1;
-            Some(Question { kind, index, version, fingerprint, assignment })
+            Some(Question { subject, assignment })
         })
     }
 }

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use cairn_search::{Decoder, Definitions, ItemName, Version};
 
-use super::messages::{Question, ShardAnswer};
+use super::messages::{Question, ShardAnswer, Subject};
 use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
-use crate::commands::search::NO_INDEX;
 use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
 use crate::commands::search::define::remove_keys;
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
 use crate::commands::search::scan::Scan;
 use crate::commands::search::task::Task;
+use crate::commands::search::{NO_INDEX, series};
 use crate::engine::search::SlotAccess;
 use crate::engine::search::exchange::Report;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
@@ -132,11 +132,16 @@ pub fn shard_info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// FT._SHARD QUERY question command index argument [argument ...]
+/// FT._SHARD QUERY question command argument [argument ...]
 pub fn shard_query(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_caller(cx, args)?;
     let mut call = Call { reads_replicas: false, ..Call::new(cx, args) };
     let question = Question::decode(args[2], &mut call).ok_or(DAMAGED_MESSAGE)?;
+    let is_valid = match question.subject {
+        Subject::Index(_) => args.len() > 5,
+        Subject::Series(subject) => subject.db < cx.keyspace.shared_keyspace().database_count(),
+    };
+    is_valid.then_some(()).ok_or(DAMAGED_MESSAGE)?;
     run_on_worker_or_in(cx, &cx.engine().indexes.queries, args, move |runner, args, reply| {
         reply.bulk(&answer(&call, &question, runner, &args[3..], &Deadline::default())?.encode());
         Ok(())
@@ -159,24 +164,32 @@ pub(super) fn answer(
         if !has_role || redirect::check_readable(engine).is_err() || layout.answerable(asked).is_empty() {
             return Ok(ShardAnswer::NotServed);
         }
+        let subject = match &question.subject {
+            Subject::Index(subject) => subject,
+            Subject::Series(subject) => match series::shard_part(call, *subject, runner, args, (&layout, asked)) {
+                Err(Stop::Outdated) => continue,
+                outcome => {
+                    return outcome.map(|(bytes, remainder)| ShardAnswer::Part { remainder, bytes, is_cut: false });
+                }
+            },
+        };
         let catalog = engine.catalog.current();
-        let named = catalog.indexes.get(&question.index);
-        let Some(named) = named
-            .filter(|_| catalog.indexes.version(&ItemName::Index(question.index.clone())) == Some(question.version))
+        let named = catalog.indexes.get(&subject.name);
+        let Some(named) =
+            named.filter(|_| catalog.indexes.version(&ItemName::Index(subject.name.clone())) == Some(subject.version))
         else {
             return Ok(ShardAnswer::OtherVersion);
         };
-        if named.definition.fingerprint() != question.fingerprint {
+        if named.definition.fingerprint() != subject.fingerprint {
             return Err(ReplyError::new(
                 "ERR the shards have different definitions. Drop the index, and create it again",
             )
             .into());
         }
         // The indexes follow the catalog a moment later.
-        let live =
-            engine.indexes.find(&question.index).filter(|live| Arc::ptr_eq(live.definition(), &named.definition));
+        let live = engine.indexes.find(&subject.name).filter(|live| Arc::ptr_eq(live.definition(), &named.definition));
         let Some(live) = live else { return Ok(ShardAnswer::NotServed) };
-        let task = Task::parse(question.kind, args, call.settings, named)?;
+        let task = Task::parse(subject.kind, args, call.settings, named)?;
         let end_ms = clock::steady_ms() + BUILD_WAIT_MS;
         match wait_until_complete(engine, &live, &mut runner.access, &|| clock::steady_ms() > end_ms) {
             Err(Stop::Interrupted) if matches!(runner.access, SlotAccess::Waiting(_)) => {
@@ -196,4 +209,10 @@ pub(super) fn answer(
         }
     }
     Err(Stop::Interrupted)
+}
+
+/// SEARCH.CLUSTERREFRESH and TIMESERIES.REFRESHCLUSTER. The modules of Redis need them after each change of a cluster.
+pub fn shards_refresh(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
+    cx.reply.ok();
+    Ok(())
 }

@@ -7,9 +7,10 @@ use crate::commands::search::call::Call;
 use crate::commands::search::info::State;
 use crate::commands::search::selection::Settings;
 use crate::commands::search::task::{Kind, Task};
+use crate::commands::series::selection::{self, Part, Selection};
 use crate::config::Config;
 use crate::engine::search::exchange::Report;
-use crate::resp::Protocol;
+use crate::resp::{Protocol, ReplyWriter};
 
 fn call() -> Call {
     let settings = Settings::of(&Config::default());
@@ -29,6 +30,13 @@ fn words(line: &str) -> impl Iterator<Item = &[u8]> {
     line.split(' ').map(str::as_bytes)
 }
 
+fn is_part_of_series(bytes: &[u8]) -> bool {
+    let args: Vec<_> = words("TS.MRANGE - + FILTER a=b GROUPBY a REDUCE max").collect();
+    let selection = Selection::parse(selection::Kind::Range, &args, Protocol::Resp2, 1 << 20).expect("it is valid");
+    let (part, mut out) = (Part::join(&[bytes.to_vec(), bytes.to_vec()]), Vec::new());
+    part.is_some_and(|part| selection.write(part, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).is_ok())
+}
+
 /// Returns the number of decoders that accept the bytes.
 pub fn read_as_each_message(bytes: &[u8]) -> usize {
     let definition = Definition::parse(words(SCHEMA).map(Vec::from).collect()).expect("the schema is valid");
@@ -43,6 +51,7 @@ pub fn read_as_each_message(bytes: &[u8]) -> usize {
         Question::decode(bytes, &mut call).is_some(),
         ShardAnswer::decode(bytes).is_some(),
         State::decode(bytes).is_some(),
+        is_part_of_series(bytes),
         Report::decode(bytes, &Definitions::default()).is_some(),
     ];
     parts.into_iter().chain(others).filter(|is_accepted| *is_accepted).count()
@@ -50,14 +59,15 @@ pub fn read_as_each_message(bytes: &[u8]) -> usize {
 
 #[test]
 fn a_damaged_message_causes_no_panic() {
+    use super::messages::{IndexSubject, Subject};
     use crate::base::random::Rng;
     use crate::base::slot_set::SlotSet;
     use crate::cluster::coverage::Assignment;
 
     let assignment =
         Assignment { slots: SlotSet::all(), counted_keys: [b"key".to_vec()].into(), ..Assignment::default() };
-    let question =
-        Question { kind: Kind::Search, index: b"i".to_vec(), version: Default::default(), fingerprint: 1, assignment };
+    let index = IndexSubject { kind: Kind::Search, name: b"i".to_vec(), version: Default::default(), fingerprint: 1 };
+    let question = Question { subject: Subject::Index(index), assignment };
     let messages = [
         question.encode(&call()),
         ShardAnswer::Part { remainder: Box::default(), bytes: b"part".to_vec(), is_cut: true }.encode(),

@@ -105,11 +105,12 @@ fn a_run_has_the_data_the_records_and_the_statistics_of_its_requests() {
 
 #[test]
 fn only_plain_writes_can_be_in_a_run() {
+    let server = TestServer::new();
     crate::commands::install();
     let lookup = CommandLookup::with_default_names();
     let kind = |line: &str| {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        classify(&lookup, 16, &args, &mut KeySlots::new())
+        classify(&lookup, &server.engine, &args, &mut KeySlots::new())
     };
     for line in ["SET a 1", "MSET a 1 b 2", "UNLINK a b", "XGROUP SETID a group 0", "MOVE a 1"] {
         assert_eq!(kind(line), RequestKind::Write, "{line}");

@@ -1,0 +1,238 @@
+//! The links between the source and the destination of a rule.
+//!
+//! A link counts only while both keys name each other. So DEL, expiry and eviction need not look at the other key, and a
+//! rule works again when both keys have arrived in a new place. As in Redis, a copy has no links, and RENAME drops the
+//! broken ones. Otherwise the new name could make them count.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use cairn_series::{Aggregator, Buckets, Change, Edit, Sample, Series};
+
+use super::operation::{LOG_BYTES, Operation};
+use super::options::parse_rule;
+use super::{find, peek};
+use crate::base::key_slot::SlotId;
+use crate::base::number::DecimalText;
+use crate::cluster::coverage::Layout;
+use crate::config::special_values::KeyspaceEvents;
+use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::linked_slots::LINKED_WRITE_MARKER;
+use crate::execution::spec::WRITE;
+use crate::execution::{CommandResult, Cx};
+use crate::resp::ReplyError;
+use crate::store::series::series_mut;
+use crate::store::{Entry, ValueType};
+
+/// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, and remove the rule.
+const DELETE_OPERATIONS_MAX: usize = 6;
+
+/// The keys that a series names.
+#[derive(Default)]
+pub struct Links {
+    pub(super) source: Option<Arc<[u8]>>,
+    pub(super) destinations: Vec<Arc<[u8]>>,
+}
+
+impl Links {
+    /// Returns `None` unless the key is a series with links. They may have no effect.
+    pub fn named_by(cx: &mut Cx<'_>, key: &[u8]) -> Option<Links> {
+        let series = peek(cx, key).filter(|series| series.source().is_some() || !series.rules().is_empty())?;
+        let destinations = series.rules().iter().map(|rule| rule.destination().into()).collect();
+        Some(Links { source: series.source().map(Arc::from), destinations })
+    }
+
+    /// Locks the linked keys, and returns the links that count.
+    pub fn lock(mut self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Links, ReplyError> {
+        for other in self.source.iter().chain(&self.destinations) {
+            if cx.engine().may_link(key, other) {
+                cx.lock_linked_key(other)?;
+                check_not_moving(cx, other)?;
+            }
+        }
+        self.source.take_if(|source| !is_source(cx, source, key));
+        self.destinations.retain(|destination| is_destination(cx, key, destination));
+        Ok(self)
+    }
+
+    pub(super) fn lock_valid(cx: &mut Cx<'_>, key: &[u8]) -> Result<Links, ReplyError> {
+        Links::named_by(cx, key).unwrap_or_default().lock(cx, key)
+    }
+
+    /// Leaves out a key that is about to be replaced.
+    pub fn without(mut self, key: &[u8]) -> Links {
+        self.source.take_if(|source| &source[..] == key);
+        self.destinations.retain(|destination| &destination[..] != key);
+        self
+    }
+
+    /// Returns a test for the destinations that the series names. It must get them in their order.
+    pub(super) fn destination_test(&self) -> impl FnMut(&[u8]) -> bool {
+        let mut valid = self.destinations.iter().peekable();
+        move |key| valid.next_if(|next| &next[..] == key).is_some()
+    }
+
+    /// If the value is a series, removes all its other links.
+    pub fn keep_only(&self, entry: &mut Entry) {
+        if entry.view().has_type(ValueType::TimeSeries) {
+            series_mut(entry).set_source(self.source.as_deref());
+            series_mut(entry).retain_rules(self.destination_test());
+        }
+    }
+
+    /// Returns the log space for [`Links::follow_rename`].
+    pub fn rename_log_bytes(&self, from: &[u8], to: &[u8]) -> usize {
+        self.source.iter().chain(&self.destinations).map(|key| LOG_BYTES + key.len() + from.len() + to.len()).sum()
+    }
+
+    /// Gives the linked keys the new name of a series.
+    pub fn follow_rename(&self, cx: &mut Cx<'_>, from: &[u8], to: &[u8]) -> CommandResult {
+        let sources = self.source.iter().map(|key| (key, Operation::RenameDestination(from, to)));
+        let destinations = self.destinations.iter().map(|key| (key, Operation::SetSource(Some(to))));
+        for (key, operation) in sources.chain(destinations) {
+            operation.run(cx, key)?;
+            note_linked_write(cx, from, key);
+        }
+        Ok(())
+    }
+}
+
+/// Fails for a write if a linked key may be on the other node of a move.
+fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
+    let is_checked = cx.engine().cluster.is_enabled() && cx.command.has(WRITE) && !cx.session.has_final_writes();
+    let is_moving = |layout: Arc<Layout>| layout.moves_key_by_key(SlotId::of_key(key));
+    if is_checked && !cx.keyspace.exists(key) && cx.engine().layout().is_some_and(is_moving) {
+        return Err(ReplyError::new("TRYAGAIN The keys of a rule are on two nodes while their slot moves"));
+    }
+    Ok(())
+}
+
+/// Returns true if `source` has a rule for `key`. The caller has locked its slot.
+fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> bool {
+    cx.engine().may_link(key, source) && peek(cx, source).is_some_and(|series| series.rule(key).is_some())
+}
+
+/// Returns true if `destination` names `key` as its source. The caller has locked its slot.
+fn is_destination(cx: &mut Cx<'_>, key: &[u8], destination: &[u8]) -> bool {
+    cx.engine().may_link(key, destination) && peek(cx, destination).is_some_and(|series| series.source() == Some(key))
+}
+
+/// Returns the log space that the rules of a series need for one sample.
+pub(super) fn rule_log_bytes(series: &Series) -> usize {
+    series.rules().iter().map(|rule| LOG_BYTES + rule.destination().len()).sum()
+}
+
+/// Applies the changes of the rules of `source`. Their destinations are locked.
+pub(super) fn apply_changes(cx: &mut Cx<'_>, source: &[u8], changes: Vec<Change>, sends_events: bool) -> CommandResult {
+    for Change { destination, edit } in changes {
+        if is_destination(cx, source, &destination) {
+            let has_event = sends_events && matches!(edit, Edit::Upsert(_));
+            Operation::Apply(edit).run(cx, &destination)?;
+            note_linked_write(cx, source, &destination);
+            if has_event {
+                cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", &destination);
+            }
+        } else if cx.engine().may_link(source, &destination) && !cx.keyspace.exists(&destination) {
+            // With `import-mode`, an expired key stays until it is written. A replica would apply the change to it.
+            cx.keyspace.remove(&destination);
+        }
+    }
+    Ok(())
+}
+
+/// Prevents a rewind after a write to a slot that the command does not name. A replica also keeps a flag, because a
+/// primary with Redis sends no marker.
+pub(super) fn note_linked_write(cx: &mut Cx<'_>, named: &[u8], changed: &[u8]) {
+    if SlotId::of_key(named) != SlotId::of_key(changed) {
+        add_replica_command(cx, &[LINKED_WRITE_MARKER.as_bytes(), changed]);
+        if cx.session.must_obey() {
+            cx.engine().replication.has_linked_writes.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Returns the open bucket of the rule that writes to a key.
+pub(super) fn latest(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Sample>, ReplyError> {
+    let links = Links { source: peek(cx, key).and_then(Series::source).map(Arc::from), destinations: Vec::new() };
+    Ok(links.lock(cx, key)?.source.and_then(|source| peek(cx, &source)?.rule(key)?.latest()))
+}
+
+/// Removes the links of a key that do not count, so that they cannot count again.
+pub(super) fn remove_broken(cx: &mut Cx<'_>, key: &[u8], valid: &Links) -> CommandResult {
+    let named = Links::named_by(cx, key).unwrap_or_default();
+    if named.source != valid.source {
+        Operation::SetSource(None).run(cx, key)?;
+    }
+    let mut is_valid = valid.destination_test();
+    let mut broken = named.destinations.iter().filter(|destination| !is_valid(destination));
+    broken.try_for_each(|destination| Operation::RemoveRule(destination).run(cx, key).map(drop))
+}
+
+/// Returns the log space for [`remove_broken`], and for the changes of a delete.
+pub(super) fn removal_log_bytes(series: &Series, key: &[u8]) -> usize {
+    DELETE_OPERATIONS_MAX * rule_log_bytes(series) + (1 + series.rules().len()) * (LOG_BYTES + key.len())
+}
+
+/// Links two series that have no broken links.
+pub(super) fn link(
+    cx: &mut Cx<'_>,
+    (source, destination): (&[u8], &[u8]),
+    aggregator: Aggregator,
+    buckets: Buckets,
+) -> CommandResult {
+    Operation::AddRule(destination, aggregator, buckets).run(cx, source)?;
+    Operation::SetSource(Some(source)).run(cx, destination)?;
+    let [duration, alignment] = [buckets.duration_ms(), buckets.alignment()].map(|it| DecimalText::new(it as i64));
+    let words = [b"AGGREGATION", aggregator.name().as_bytes(), duration.as_bytes(), alignment.as_bytes()];
+    add_replica_command(cx, &[&[b"TS.CREATERULE", source, destination], &words[..]].concat());
+    Ok(())
+}
+
+/// TS.CREATERULE source destination AGGREGATION aggregator duration [alignment]
+pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let ((aggregator, buckets), source, destination) = (parse_rule(args)?, args[1], args[2]);
+    if source == destination {
+        return Err(ReplyError::new("ERR TSDB: the source key and destination key should be different"));
+    }
+    let mut log_bytes = removal_log_bytes(find(cx, source)?, source);
+    let mut of_source = Links::lock_valid(cx, source)?;
+    // Redis drops a link earlier than Cairn, for example at a read. Its command must succeed here too.
+    let replaces = cx.session.has_final_writes();
+    if of_source.source.take().is_some() && !replaces {
+        return Err(ReplyError::new("ERR TSDB: the source key already has a source rule"));
+    }
+    log_bytes += removal_log_bytes(find(cx, destination)?, destination);
+    let of_destination = Links::lock_valid(cx, destination)?;
+    if !of_destination.destinations.is_empty() && !replaces {
+        return Err(ReplyError::new("ERR TSDB: the destination key already has a dst rule"));
+    } else if of_destination.source.is_some() && !replaces {
+        return Err(cairn_series::Error::RuleExists.into());
+    }
+    reserve_log_space(cx, args, log_bytes + source.len() + destination.len())?;
+    remove_broken(cx, source, &of_source.without(destination))?;
+    remove_broken(cx, destination, &Links::default())?;
+    link(cx, (source, destination), aggregator, buckets)?;
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.createrule:src", source);
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.createrule:dest", destination);
+    cx.reply.ok();
+    Ok(())
+}
+
+/// TS.DELETERULE source destination
+pub fn delete_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (source, destination) = (args[1], args[2]);
+    let is_valid = find(cx, source)?.rule(destination).is_some() && is_destination(cx, source, destination);
+    // A primary with Redis can still have a rule whose destination is gone.
+    if !is_valid && !cx.session.has_final_writes() {
+        return Err(ReplyError::new("ERR TSDB: compaction rule does not exist"));
+    }
+    Operation::RemoveRule(destination).run(cx, source)?;
+    if is_valid {
+        Operation::SetSource(None).run(cx, destination)?;
+    }
+    add_replica_command(cx, args);
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.deleterule:src", source);
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.deleterule:dest", destination);
+    cx.reply.ok();
+    Ok(())
+}

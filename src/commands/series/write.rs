@@ -1,0 +1,213 @@
+//! Adds and deletes samples.
+
+use std::collections::BTreeMap;
+
+use cairn_series::{Added, DuplicatePolicy, Error, Sample, Series};
+
+use super::define::{create_for_sample, default_policy};
+use super::links::{self, Links};
+use super::operation::Operation;
+use super::options::{parse_policy, parse_span, parse_timestamp, parse_value, words_after};
+use super::{WRONG_TYPE, find, peek, wrong_arity};
+use crate::base::double::parse_double;
+use crate::base::number::DecimalText;
+use crate::config::special_values::KeyspaceEvents;
+use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::{CommandResult, Cx};
+use crate::resp::ReplyError;
+use crate::store::ValueType;
+use crate::store::series::series_mut;
+use crate::types::features::Feature;
+
+const NO_SERIES: ReplyError = ReplyError::new("ERR TSDB: the key is not a TSDB key");
+
+fn parse_sample(timestamp: &[u8], value: &[u8], now_ms: u64) -> Result<Sample, ReplyError> {
+    let value = parse_value(value).ok_or(ReplyError::new("ERR TSDB: invalid value"))?;
+    Ok(Sample { timestamp: parse_timestamp(timestamp, now_ms)?, value })
+}
+
+/// Locks the destinations that these keys and timestamps can change, and reserves the log space for them.
+fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&'k [u8], u64)>) -> CommandResult {
+    // After a sample has left its bucket, each later one of this key can change the destinations.
+    let (mut locked, mut log_bytes) = (BTreeMap::new(), 0);
+    for (key, timestamp) in samples {
+        if !locked.contains_key(key)
+            && let Some(series) = peek(cx, key).filter(|it| it.may_change_destinations(timestamp))
+        {
+            locked.insert(key, links::rule_log_bytes(series));
+            Links::lock_valid(cx, key)?;
+        }
+        log_bytes += locked.get(key).unwrap_or(&0);
+    }
+    if log_bytes == 0 { Ok(()) } else { reserve_log_space(cx, args, log_bytes) }
+}
+
+/// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.
+fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
+    let outcome = Operation::Add(sample, policy).run(cx, key)?;
+    links::apply_changes(cx, key, outcome.changes, outcome.is_appended).map(|()| outcome.ignored)
+}
+
+fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolicy>, ReplyError> {
+    let given = words_after(options, "ON_DUPLICATE").map(parse_policy).transpose()?;
+    Ok(given.or(series.settings().duplicate_policy))
+}
+
+/// TS.ADD key timestamp value [option ...]
+pub fn add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (key, sample) = (args[1], parse_sample(args[2], args[3], cx.keyspace.wall_ms)?);
+    let ignored = match add_within_buckets(cx, args, sample)? {
+        Some(Added::Stored(changes)) => {
+            assert!(changes.is_empty(), "no rule has left its bucket");
+            cx.engine().on_newer_write(Feature::TimeSeries);
+            if args[2] == b"*" {
+                cx.keyspace.effect.replace_argument(2, DecimalText::new(sample.timestamp as i64).as_bytes());
+            }
+            None
+        }
+        Some(Added::Ignored { newest_timestamp }) => Some(newest_timestamp),
+        None => add_with_links(cx, args, sample)?,
+    };
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add", key);
+    cx.reply.unsigned(ignored.unwrap_or(sample.timestamp));
+    Ok(())
+}
+
+/// The usual case, in which neither the configuration nor another key matters. So the command itself is its effect.
+/// Returns `None` and changes nothing in other cases.
+#[inline]
+fn add_within_buckets(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<Added>, ReplyError> {
+    let edited = cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| {
+        let series = series_mut(entry);
+        match policy_of(series, &args[4..]) {
+            Ok(Some(policy)) if !series.may_change_destinations(sample.timestamp) => {
+                let added = series.add(sample, policy);
+                (matches!(added, Ok(Added::Stored(_))).into(), added.map(Some))
+            }
+            _ => (0, Ok(None)),
+        }
+    });
+    Ok(edited.map_err(|_| NO_SERIES)?.unwrap_or(Ok(None))?)
+}
+
+fn add_with_links(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<u64>, ReplyError> {
+    let (key, options) = (args[1], &args[4..]);
+    let policy = if let Some(series) = peek(cx, key) {
+        let policy = policy_of(series, options)?.unwrap_or_else(|| default_policy(cx.config()));
+        prepare(cx, args, [(key, sample.timestamp)].into_iter())?;
+        policy
+    } else {
+        create_for_sample(cx, args, options)?;
+        DuplicatePolicy::Block
+    };
+    let ignored = store(cx, key, sample, policy)?;
+    if ignored.is_none() {
+        replicate_sample(cx, key, sample.timestamp, args[3], policy);
+    }
+    Ok(ignored)
+}
+
+fn replicate_sample(cx: &mut Cx<'_>, key: &[u8], timestamp: u64, value: &[u8], policy: DuplicatePolicy) {
+    let timestamp = DecimalText::new(timestamp as i64);
+    add_replica_command(cx, &[b"TS.ADD", key, timestamp.as_bytes(), value, b"ON_DUPLICATE", policy.name().as_bytes()]);
+}
+
+/// TS.MADD key timestamp value [key timestamp value ...]
+pub fn madd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (triples, []) = args[1..].as_chunks::<3>() else { return Err(wrong_arity(args)) };
+    let now_ms = cx.keyspace.wall_ms;
+    prepare(cx, args, triples.iter().filter_map(|[key, time, _]| Some((*key, parse_timestamp(time, now_ms).ok()?))))?;
+    cx.reply.array(triples.len());
+    let (now, mut command) = (DecimalText::new(now_ms as i64), vec![args[0]]);
+    for &[key, timestamp, value] in triples {
+        let triple = [key, if timestamp == b"*" { now.as_bytes() } else { timestamp }, value];
+        match add_to_existing(cx, triple, &mut command) {
+            Ok(timestamp) => cx.reply.unsigned(timestamp),
+            Err(error) => cx.reply.error(&error),
+        }
+    }
+    replicate_samples(cx, &mut command);
+    Ok(())
+}
+
+/// Sends a TS.MADD unless it is empty, and removes its samples.
+fn replicate_samples(cx: &mut Cx<'_>, command: &mut Vec<&[u8]>) {
+    if command.len() > 1 {
+        add_replica_command(cx, command);
+        command.truncate(1);
+    }
+}
+
+/// Returns the timestamp for the reply. `command` is the TS.MADD for the replicas.
+fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec<&'a [u8]>) -> Result<u64, ReplyError> {
+    let (key, sample) = (triple[0], parse_sample(triple[1], triple[2], cx.keyspace.wall_ms)?);
+    let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
+    let policy = own_policy.unwrap_or_else(|| default_policy(cx.config()));
+    let ignored = store(cx, key, sample, policy)?;
+    if ignored.is_none() && cx.keyspace.pending_effects.are_replicated() {
+        match own_policy {
+            Some(_) => command.extend(triple),
+            None => {
+                replicate_samples(cx, command);
+                replicate_sample(cx, key, sample.timestamp, triple[2], policy);
+            }
+        }
+    }
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add", key);
+    Ok(ignored.unwrap_or(sample.timestamp))
+}
+
+/// TS.INCRBY key amount [TIMESTAMP timestamp] [option ...]
+pub fn incrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    increment(cx, args, 1.0, "ts.incrby")
+}
+
+/// TS.DECRBY key amount [TIMESTAMP timestamp] [option ...]
+pub fn decrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    increment(cx, args, -1.0, "ts.decrby")
+}
+
+fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) -> CommandResult {
+    let (key, options, now_ms) = (args[1], &args[3..], cx.keyspace.wall_ms);
+    let exists = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.is_some();
+    let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
+    let timestamp = match words_after(options, "TIMESTAMP") {
+        Some(words) => parse_timestamp(words.first().unwrap_or(&&b""[..]), now_ms)?,
+        None => now_ms,
+    };
+    if exists {
+        prepare(cx, args, [(key, timestamp)].into_iter())?;
+    } else {
+        create_for_sample(cx, args, options)?;
+    }
+    let sample = find(cx, key)?.incremented(timestamp, sign * amount)?;
+    let ignored = store(cx, key, sample, DuplicatePolicy::Last)?;
+    if ignored.is_none() {
+        add_replica_command(cx, &[args[0], key, args[2], b"TIMESTAMP", DecimalText::new(timestamp as i64).as_bytes()]);
+    }
+    cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
+    cx.reply.unsigned(ignored.unwrap_or(timestamp));
+    Ok(())
+}
+
+/// TS.DEL key from to
+pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (key, (from, to)) = (args[1], parse_span(args[2], args[3])?);
+    let log_bytes = links::removal_log_bytes(find(cx, key)?, key);
+    let valid = Links::lock_valid(cx, key)?;
+    reserve_log_space(cx, args, log_bytes)?;
+    let series = find(cx, key)?;
+    let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
+    if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
+        return Err(Error::ExpiredBucket.into());
+    } else if !expired.is_empty() {
+        // A rule without a destination must not prevent the delete.
+        links::remove_broken(cx, key, &valid)?;
+    }
+    let outcome = Operation::Delete(from, to).run(cx, key)?;
+    links::apply_changes(cx, key, outcome.changes, false)?;
+    add_replica_command(cx, args);
+    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.del", key);
+    cx.reply.unsigned(outcome.deleted_count as u64);
+    Ok(())
+}

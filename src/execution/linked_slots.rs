@@ -1,0 +1,100 @@
+//! Locks the slots of keys that a command finds in a value: the source and the destinations of a time series.
+//!
+//! Such a slot is locked out of order, so only one thread at a time may wait for it without a limit.
+//!
+//! | command with [`FOLLOWS_LINKS`] | if the slot is busy |
+//! |---|---|
+//! | of a client | changes nothing, and runs again with all slots |
+//! | in a transaction or a script, from a primary or from a file | has the serial lock, and waits. For a client, a busy script ends the wait |
+//! | RENAME in a transaction or a script without this lock | waits for a second, and then fails |
+//!
+//! In a cluster, a link to another slot has no effect.
+
+use super::context::{CommandResult, Cx};
+use super::keys;
+use super::registry::Command;
+use super::required_slots::{RequiredSlots, has_missed_slot};
+use super::spec::{CommandGroup, FOLLOWS_LINKS};
+use crate::base::clock;
+use crate::base::key_slot::SlotId;
+use crate::engine::locks::lock_timeout::LockTimeout;
+use crate::engine::{Engine, Session};
+use crate::resp::ReplyError;
+use crate::store::SlotState;
+
+/// With a key and no options, this changes nothing. A primary sends it to mark a write to a slot that the command does
+/// not name, because a rewind cannot undo such a write.
+pub const LINKED_WRITE_MARKER: &str = "TS.ALTER";
+
+const WAIT_MS_MAX: u64 = 1000;
+const BUSY: ReplyError = ReplyError::new("TRYAGAIN The source or a destination of this time series is busy");
+
+impl Command {
+    /// Returns true for the commands that often follow links. RENAME rarely does.
+    pub fn usually_follows_links(&self) -> bool {
+        self.has(FOLLOWS_LINKS) && self.spec.group == CommandGroup::TimeSeries
+    }
+}
+
+fn cannot_run_again(session: &Session) -> bool {
+    session.has_final_writes() || session.waits_for_locks
+}
+
+/// Returns the locks for a request with [`FOLLOWS_LINKS`], unless the slots of its keys are enough.
+pub(super) fn for_request(
+    engine: &Engine,
+    session: &Session,
+    command: &Command,
+    args: &[&[u8]],
+) -> Option<RequiredSlots> {
+    if engine.cluster.is_enabled() {
+        None
+    } else if cannot_run_again(session) {
+        let mut slots = Default::default();
+        keys::add_slots(command, args, &mut slots);
+        Some(RequiredSlots::Serial(slots))
+    } else {
+        has_missed_slot(session).then_some(RequiredSlots::All)
+    }
+}
+
+/// Returns true if a transaction with this command needs the serial lock.
+pub(super) fn needs_serial_lock(engine: &Engine, session: &Session, command: &Command) -> bool {
+    let is_needed = command.usually_follows_links() || command.has(FOLLOWS_LINKS) && cannot_run_again(session);
+    is_needed && !engine.cluster.is_enabled()
+}
+
+impl Engine {
+    /// Returns false if a link between these keys has no effect.
+    pub fn may_link(&self, key: &[u8], other: &[u8]) -> bool {
+        key != other && (!self.cluster.is_enabled() || SlotId::of_key(key) == SlotId::of_key(other))
+    }
+}
+
+impl Cx<'_> {
+    /// The command must not have changed anything yet, and must return the error of this call.
+    pub fn lock_linked_key(&mut self, key: &[u8]) -> CommandResult {
+        assert!(self.command.has(FOLLOWS_LINKS), "the row of the command has the flag");
+        let (engine, id, slots) = (self.engine(), SlotId::of_key(key), &mut self.keyspace.slots);
+        let mut end_ms = None;
+        let mut is_early = || clock::steady_ms() < *end_ms.get_or_insert_with(|| clock::steady_ms() + WAIT_MS_MAX);
+        let is_locked = if slots.is_locked(id) {
+            true
+        } else if slots.has_serial_lock() {
+            let must_wait = cannot_run_again(self.session);
+            slots.lock_extra_slot(id, || must_wait || is_early() || !engine.scripting.busy.is_busy())
+        } else if self.in_exec {
+            slots.lock_extra_slot(id, is_early)
+        } else {
+            let mut timeout = LockTimeout::for_slots(engine.scripting.busy.busy_flag());
+            slots.lock_extra_slot(id, || timeout.keep_waiting())
+        };
+        // With all slots or the serial lock, a command has waited for the end of MIGRATE before it began.
+        let has_waited = slots.has_all_locked() || slots.has_serial_lock();
+        if !is_locked || !has_waited && slots.slot(id).state().has(SlotState::MIGRATING) {
+            slots.skipped_busy_slot = !self.in_exec;
+            return Err(BUSY);
+        }
+        if slots.slot(id).state().has(SlotState::REFUSED) { engine.slots.require_intact(id) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,125 @@
+#!/usr/bin/env python3
+"""Compares the replies to commands for time series with those of RedisTimeSeries, in both protocols.
+
+    tests/modules/series_commands.py SERVER MODULES [SEED]      MODULES is a folder with redistimeseries.so
+
+The default seed is fixed. With about one seed in ten, Redis loses a sample after TS.DEL; see crates/series/README.md.
+"""
+
+import re
+import sys
+from functools import partial
+from math import isclose, isnan
+from random import Random
+
+from series_values import AGGREGATORS, groups, rule, single
+from servers import Client, Server, follow, redis_with_series
+
+EDGES = """
+SET s x; CREATE a LABELS x 1 y 2; CREATE a; CREATE s; ADD s 1 1; GET s; GET no; GET a; GET a foo; GET a latest x; INFO a
+INFO a foo; INFO no; CREATE b RETENTION -1; CREATE b RETENTION x; CREATE b RETENTION; CREATE b CHUNK_SIZE 7
+CREATE b CHUNK_SIZE x; CREATE b ENCODING x; CREATE b ENCODING; CREATE b DUPLICATE_POLICY x; CREATE b DUPLICATE_POLICY
+CREATE b IGNORE 1; CREATE b IGNORE -1 1; CREATE b IGNORE 1 -1; CREATE b IGNORE 1 nan; CREATE b LABELS a b,c
+CREATE c1 LABELS a; CREATE c2 LABELS a b RETENTION 5 c; INFO c2; CREATE c3 foo UNCOMPRESSED IGNORE 1 inf; INFO c3
+ADD a x 1; ADD a -1 1; ADD a x x; ADD a 1 inf; ADD a 1 1e400; ADD a 1 0x10; ADD a 1 +1; ADD a 1 .5; ADD a 1 5.
+ADD a 1 01; ADD a 1 1e; ADD a 1 1e-400; ADD a 1 -nan; ADD a 1 NaN ON_DUPLICATE last; ADD a 2 0.1 RETENTION x
+ADD a 3 1e21 ON_DUPLICATE foo; ADD a 3 1E+21; ADD a 4 -0; ADD a 5 +nan; RANGE a - +; ADD n 1 1 ON_DUPLICATE max; INFO n
+MADD a 20 1 no 1 1 s 1 1 a x 1 a 21 x a 20 1 a -1 1; MADD a 1 1 a; INCRBY a x; INCRBY a nan; INCRBY a 1 TIMESTAMP x
+INCRBY a 1 TIMESTAMP 1; INCRBY a 1 TIMESTAMP; INCRBY s 1; INCRBY i x; DECRBY i 2 TIMESTAMP 4 LABELS x 1; GET i
+ADD nn 1 nan; INCRBY nn 1; ADD r 100 1 RETENTION 10; ADD r 1 1; DEL a x 1; DEL a 1 x; DEL no 1 1; DEL a 3 5; ALTER no
+ALTER no RETENTION x; ALTER a; ALTER a ENCODING uncompressed CHUNK_SIZE 64; INFO a; ALTER c2 LABELS; INFO c2
+CREATE d LABELS x 1; CREATE e; CREATERULE a d AGGREGATION foo 10; CREATERULE a d AGGREGATION avg 0
+CREATERULE a d AGGREGATION avg x; CREATERULE a d AGGREGATION avg 10 -1; CREATERULE a d AGGREGATION avg,max 10
+CREATERULE a d foo avg 10; CREATERULE a a AGGREGATION avg 10; CREATERULE a no AGGREGATION avg 10
+CREATERULE a s AGGREGATION avg 10; CREATERULE a d AGGREGATION std.p 10 3; CREATERULE a d AGGREGATION avg 10
+CREATERULE d e AGGREGATION avg 10; CREATERULE e a AGGREGATION avg 10; DELETERULE a e; DELETERULE a no; DELETERULE no a
+CREATERULE r e AGGREGATION avg 1000; DEL r 0 5; INFO a; INFO d; ADD a 22 5; GET d LATEST; MGET LATEST FILTER x=1
+RANGE a x +; RANGE a - x; RANGE no x +; RANGE a - + foo; RANGE a - + COUNT; RANGE a - + COUNT x; RANGE a - + COUNT 0
+RANGE a - + AGGREGATION count 5 COUNT 1; RANGE a - + AGGREGATION avg; RANGE a - + AGGREGATION avg 0
+RANGE a - + AGGREGATION foo 1; RANGE a - + AGGREGATION avg, 1; RANGE a - + ALIGN 1; RANGE a - + AGGREGATION avg 5 ALIGN
+RANGE a - + ALIGN -3 AGGREGATION avg 5; RANGE a - + ALIGN start AGGREGATION avg 5; RANGE a - + ALIGN + AGGREGATION avg 5
+RANGE a 1 27 ALIGN END AGGREGATION avg 5; RANGE a - + EMPTY; RANGE a - + AGGREGATION avg,first,count 5 EMPTY
+RANGE a - + AGGREGATION avg 5 BUCKETTIMESTAMP x; RANGE a - + AGGREGATION avg 5 BUCKETTIMESTAMP ~
+RANGE a - + FILTER_BY_TS x; RANGE a - + FILTER_BY_VALUE 1; RANGE a - + FILTER_BY_VALUE x 1
+RANGE a - + FILTER_BY_VALUE 1 x; RANGE a - + FILTER_BY_VALUE -inf +inf; MRANGE - + x=1 y=2; MRANGE - + WITHLABELS FILTER
+MRANGE - + FILTER x; MRANGE - + FILTER x!=1; MRANGE - + FILTER x=1 WITHLABELS; MRANGE - + SELECTED_LABELS FILTER x=1
+MRANGE - + WITHLABELS SELECTED_LABELS x FILTER x=1; MRANGE - + SELECTED_LABELS y z COUNT 1 FILTER x=1
+MRANGE - + FILTER x=1 GROUPBY x; MRANGE - + FILTER x=1 GROUPBY x REDUCE first
+MRANGE - + GROUPBY x REDUCE max FILTER x=1; MRANGE - + AGGREGATION avg,max 5 FILTER x=1 GROUPBY x REDUCE max
+MRANGE - + 5 WITHLABELS AGGREGATION avg,max 10 FILTER x=1; MREVRANGE - + LATEST FILTER x=1; MRANGE - + FILTER x=9
+MRANGE - + WITHLABELS AGGREGATION avg 10 FILTER x=1 GROUPBY x REDUCE std.p; MGET x=1 y=2; MGET WITHLABELS FILTER
+MRANGE - + SELECTED_LABELS x y __reducer__ FILTER x=1 GROUPBY x REDUCE SUM; MGET WITHLABELS FILTER x=1
+MGET SELECTED_LABELS y z FILTER x=1; QUERYINDEX x; QUERYINDEX x=; QUERYINDEX x=1
+RENAME a a2; INFO d; RENAME d d2; INFO a2; ADD a2 40 1; RANGE d2 - +; COPY a2 a3; INFO a3; UNLINK d2; INFO a2; TYPE a2
+"""
+NO_DELAY = ("--repl-diskless-sync-delay", 0)
+OTHER_COMMANDS = ("SET", "RENAME", "COPY", "UNLINK", "TYPE")
+LAYOUT_FIELDS = re.compile(rb"(\+memoryUsage|\+chunkCount)\r\n:\d+")
+# Redis writes 0.75 as 7.5E-1 in RESP2.
+NUMBER = re.compile(rb"\n[+,](-?[\d.]+(?:[eE][-+]?\d+)?|-?nan|NaN)\r")
+
+
+def is_same(one, other):
+    """Another order of the operations changes the last digits of a double."""
+    ours, theirs = (NUMBER.split(LAYOUT_FIELDS.sub(rb"\1", reply)) for reply in (one, other))
+    pairs = zip(map(float, ours[1::2]), map(float, theirs[1::2]), strict=True)
+    return ours[::2] == theirs[::2] and all(isnan(a) and isnan(b) or isclose(a, b, abs_tol=1e-6) for a, b in pairs)
+
+
+def differences(clients, lines):
+    for name, *arguments in map(str.split, lines):
+        command = [name if name in OTHER_COMMANDS else f"TS.{name}", *arguments]
+        expected, found = (client.raw(*command) for client in clients)
+        if not is_same(expected, found):
+            yield f"{' '.join(command)}\n  {expected}\n  {found}"
+
+
+def change_links(random, time):
+    one, other = random.sample("abcde", 2)
+    return random.choice(
+        [
+            *3 * [f"TS.ADD {one} {time} {time}", f"TS.CREATERULE {one} {other} AGGREGATION sum 3"],
+            *(f"TS.DELETERULE {one} {other}", f"DEL {one}", f"TS.INFO {one}", f"TS.CREATE {one}"),
+            *(f"RENAME {one} {other}", f"COPY {one} {other} REPLACE"),
+        ]
+    )
+
+
+def compare_replica(primary, replica, random):
+    """Deletes, renames and copies the keys of rules."""
+    follow(replica, primary)
+    for _ in range(100):
+        lines = ["FLUSHALL", *(change_links(random, time) for time in range(0, 400, 10))]
+        for line in lines:
+            primary.client.raw(*line.split())
+        assert primary.client("WAIT", 1, 10_000) == b"1", (lines, replica.log())
+        for key in "abcde":
+            expected, found = (it.client.raw("TS.RANGE", key, "-", "+") for it in (primary, replica))
+            assert is_same(expected, found), (lines, key, expected, found)
+    assert "CRITICAL" not in replica.log(), replica.log()
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
+def main():
+    binary, modules, *seed = sys.argv[1:]
+    seed = int(*seed) if seed else 1
+    random, different = Random(seed), []
+    makers = [lambda *_: re.split("; |\n", EDGES.strip())]
+    makers += 10 * [*15 * [single], *(partial(rule, aggregator=name) for name in AGGREGATORS), *3 * [groups]]
+    with redis_with_series(modules, *NO_DELAY) as redis, Server(binary, *NO_DELAY) as cairn:
+        for protocol in (2, 3):
+            clients = [Client(server.port, protocol) for server in (redis, cairn)]
+            for make in makers:
+                for client in clients:
+                    client("FLUSHALL")
+                lines = (line for line in make(random, redis.client) if not line.startswith("SAVE"))
+                different += differences(clients, lines)
+        assert not different, "\n".join([f"seed {seed}: {len(different)} differences", *different[:30]])
+        print(f"ok  {len(makers)} conversations in both protocols", flush=True)
+        compare_replica(redis, cairn, random)
+        compare_replica(cairn, redis, random)
+    print("ok  rules on replicas\n3 passed, 0 failed")
+
+
+if __name__ == "__main__":
+    main()
