@@ -79,7 +79,7 @@ def go(package="."):
 
 def java(main_class="ClusterLoad"):
     jars, classes = WORK / "java" / "jars", WORK / "java" / "classes"
-    inputs = [HERE / "java" / name for name in ("pom.xml", "ClusterLoad.java", "Documents.java")]
+    inputs = [HERE / "java" / name for name in ("pom.xml", "ClusterLoad.java", "Documents.java", "Sketches.java")]
     install("Jedis and Lettuce", inputs,
             ["mvn", "-B", "-q", "-f", inputs[0], "dependency:copy-dependencies", f"-DoutputDirectory={jars}"],
             ["javac", "-cp", f"{jars}/*", "-d", classes, *inputs[1:]])
