@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures filters and sketches beside Redis 8.8 with RedisBloom, and prints the table of docs/sketches.md.
+"""Measures filters and sketches beside Redis 8.8 with RedisBloom, and prints the tables of docs/sketches.md.
 
     python3 benches/sketches.py target/release/cairn-server MODULES    MODULES is a folder with redisbloom.so
 
@@ -10,6 +10,7 @@ commands, so their filters have the same bits.
 import argparse
 import statistics
 import tempfile
+from bisect import bisect
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -50,6 +51,34 @@ ROWS: dict[str, Callable[[Random], str]] = {
 }
 
 
+def false_positives(server: Server, family: str, load: list[bytes]) -> float:
+    """Fills a filter to its capacity, and asks it for as many other items. Returns percent."""
+    ask(server, f"{family}.RESERVE", "full", *["0.01"] * (family == "BF"), str(COMMANDS))
+    cpu_s(server, load)
+    others = [f"other:{number}" for number in range(COMMANDS)]
+    found = ask(server, f"{family}.MEXISTS", "full", *others).count(b":1\r")
+    ask(server, "DEL", "full")
+    return 100 * found / COMMANDS
+
+
+def rank_error(server: Server, values: list[float]) -> float:
+    """Returns the mean distance of the estimated percentiles from their true ranks, in millionths."""
+    cpu_s(server, batches([["TDIGEST.CREATE", "exact"], *(["TDIGEST.ADD", "exact", repr(it)] for it in values)]))
+    shares, ordered = [number / 100 for number in range(1, 100)], sorted(values)
+    estimates = ask(server, "TDIGEST.QUANTILE", "exact", *map(str, shares)).split(b"\r\n")[2:-2:2]
+    ranks = (bisect(ordered, float(estimate)) / len(values) for estimate in estimates)
+    return 1e6 * statistics.mean(abs(rank - share) for rank, share in zip(ranks, shares, strict=True))
+
+
+def report_errors(servers: list[Server], random: Random) -> None:
+    print("\n| errors after 200,000 items | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")
+    for family, name in (("BF", "a full Bloom filter for 1 %"), ("CF", "a cuckoo filter")):
+        load = batches([[f"{family}.ADD", "full", items(random)] for _ in range(COMMANDS)])
+        report(f"false positives of {name}", [false_positives(server, family, load) for server in servers], "%")
+    values = [random.lognormvariate(3, 1) for _ in range(COMMANDS)]
+    report("mean error in the rank of a percentile", [rank_error(server, values) for server in servers], "ppm")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("server", type=Path)
@@ -76,6 +105,7 @@ def main() -> None:
             loads = (batches([make(random).split() for _ in range(COMMANDS)]) for _ in range(1 + arguments.rounds))
             rounds = [[cpu_s(server, load) for server in servers] for load in loads][1:]
             report(name, [1e6 * statistics.median(one) / COMMANDS for one in zip(*rounds, strict=True)], "µs")
+        report_errors(servers, random)
 
 
 if __name__ == "__main__":
