@@ -35,8 +35,18 @@ fn prefetch<'a>(bytes: impl Iterator<Item = &'a u8>) {
 unsafe impl TypedSketch for Bloom {
     const TYPE: ValueType = ValueType::Bloom;
 
+    /// Each bit of an item is on another page of memory. With all items of a batch, the processor would forget the
+    /// addresses of the first pages before their use. [`prefetch_ahead`] takes the other items.
     fn prefetch(&self, items: &[&[u8]]) {
-        items.iter().take(PREFETCHED_ITEMS_MAX).for_each(|item| prefetch(self.bytes_of(item)));
+        items.iter().take(1).for_each(|item| prefetch(self.bytes_of(item)));
+    }
+}
+
+/// Call this before a command uses the item at the index `at`.
+#[inline]
+pub fn prefetch_ahead(filter: &Bloom, items: &[&[u8]], at: usize) {
+    if items.len() > 1 && at.is_multiple_of(PREFETCHED_ITEMS_MAX) && filter.memory_bytes() >= PREFETCH_BYTES_MIN {
+        items[at + 1..].iter().take(PREFETCHED_ITEMS_MAX).for_each(|item| prefetch(filter.bytes_of(item)));
     }
 }
 

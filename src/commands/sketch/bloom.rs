@@ -11,6 +11,7 @@ use crate::base::number::parse_i64;
 use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
+use crate::store::sketch::prefetch_ahead;
 
 #[derive(Clone, Copy)]
 struct Settings {
@@ -68,7 +69,8 @@ fn add_items(cx: &mut Cx<'_>, key: &[u8], items: &[&[u8]], is_new: bool) -> Resu
     let room = room(cx);
     let refused_at = edit(cx, key, |filter: &mut Bloom, reply| {
         let before = filter.item_count();
-        let refused_at = items.iter().position(|item| {
+        let refused_at = items.iter().enumerate().position(|(at, item)| {
+            prefetch_ahead(filter, items, at);
             let outcome = filter.add(item, &room);
             match outcome {
                 Ok(is_added) => reply.boolean(is_added),
@@ -149,7 +151,11 @@ pub fn exists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// BF.MEXISTS key item [item ...]
 pub fn mexists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let filter = read::<Bloom>(&mut cx.keyspace, args[1]).unwrap_or_default();
-    reply_to_each(&mut cx.reply, &args[2..], |reply, item| reply.boolean(filter.is_some_and(|it| it.contains(item))));
+    cx.reply.array(args.len() - 2);
+    for (at, item) in args[2..].iter().enumerate() {
+        filter.inspect(|filter| prefetch_ahead(filter, &args[2..], at));
+        cx.reply.boolean(filter.is_some_and(|filter| filter.contains(item)));
+    }
     Ok(())
 }
 
