@@ -152,6 +152,22 @@ const WORDS: &[&str] = &[
     "IDMP-MAXSIZE",
     "DELREF",
     "ACKED",
+    "LABELS",
+    "RETENTION",
+    "IGNORE",
+    "ON_DUPLICATE",
+    "TIMESTAMP",
+    "AGGREGATION",
+    "twa,sum",
+    "ALIGN",
+    "EMPTY",
+    "LATEST",
+    "FILTER",
+    "FILTER_BY_TS",
+    "a=b",
+    "SELECTED_LABELS",
+    "GROUPBY",
+    "REDUCE",
 ];
 
 /// A server, and an engine on which its effects are replayed. All inputs use the same two, because creating them takes
