@@ -83,12 +83,14 @@ test: setup-test lint rust-tests compat clients ## Run everything that CI runs
 test-long: ## Run all long targets and print one table, which takes hours (PARTS=...)
 	@tests/long "$(call long_targets,$(ALL_PARTS))" "$(call long_targets,$(PARTS))"
 
-lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, scripts, the page, and licences
+lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, scripts, the page, links, and licences
 	$(STAGE) 'Lint'
 	tests/lint/run
 	tests/page/node_modules/.bin/biome ci --error-on-warnings
 	tests/page/node_modules/.bin/tsc --project tests/page
 	tests/lint/licences
+	tests/docs/links
+	tests/docs/errors
 	cargo fmt --check --all
 	cargo fmt --check --manifest-path tests/clients/rust/Cargo.toml
 	cargo clippy --locked --workspace --all-targets -- -D warnings
@@ -120,6 +122,7 @@ tls-suite: test-build ## Run the test suite of Redis with TLS on all connections
 
 clients: test-build ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'
+	tests/docs/commands $(TEST_SERVER) --check
 	tests/clients/run $(TEST_SERVER)
 
 cluster-clients: test-build ## Break a cluster while real clients write to it, which takes about 12 minutes
