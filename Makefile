@@ -248,12 +248,12 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	$(if $(MODULES),tests/setup.sh bench-indexes && benches/.work/venv/bin/python benches/indexes.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),benches/.work/venv/bin/python benches/vectors.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 
-bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes over an hour
+bench-quick: build ## Print the figures of make bench after one round, which takes over an hour
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds 1
 
-bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write docs/costs.md
+bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write docs/benchmarks.md
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS) --details

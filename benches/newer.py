@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the commands that Redis 7 lacks, and TLS, beside Redis 8.8 and Valkey 9.1.
 
-It prints the table of docs/costs.md:
+It prints the figures of "Newer commands" and "TLS" in docs/benchmarks.md:
 
     python3 benches/newer.py target/release/cairn-server
     python3 benches/newer.py target/release/cairn-server --match TLS --before OLD_BUILD
@@ -20,7 +20,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import cpu
+from harness import cpu, report
 from harness.command_rows import data_bytes
 from harness.server import Program, Server, stop_all_at_exit
 
@@ -157,6 +157,7 @@ def main() -> None:
             if re.search(arguments.match, row.name):
                 others = [servers[name] for name in (("before",) if arguments.before else row.peers)]
                 measure(row, servers["cairn"], others, arguments.rounds)
+        print(f"\n{report.source(arguments.rounds)}")
 
 
 if __name__ == "__main__":

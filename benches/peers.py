@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """`make bench`: measures cairn-server beside Redis 8.8 and Valkey 9.1, and prints a table.
 
-A run of all rows with several rounds also writes this table to docs/benchmarks.md, and the picture docs/speed.svg.
-With --details, it measures the table of docs/costs.md.
+A run of all rows with several rounds also writes its tables to docs/benchmarks.md, and the picture docs/speed.svg.
+With --details, it measures the tables of replication, clusters and the log. benches/README.md has the method.
 """
 
 import argparse
@@ -29,6 +29,7 @@ PEERS = {
     "redis": Program("Redis", str(INSTALLED / "redis8" / "bin" / "redis-server")),
     "valkey": Program("Valkey", str(INSTALLED / "valkey" / "bin" / "valkey-server")),
 }
+PAGE = ROOT / "docs" / "benchmarks.md"
 WORK = ROOT / "benches" / ".work"
 # The bus of a node adds 10,000 to its port, and must stay below the ports that the kernel gives to clients.
 PORTS = itertools.count(12001)
@@ -86,22 +87,27 @@ def main() -> None:
     arguments = parser.parse_args()
     paths = {"cairn": arguments.server, "earlier_cairn": arguments.before}
     builds = {side: Program("Cairn", str(path.resolve())) for side, path in paths.items() if path}
-    rows = detail_rows.ROWS if arguments.details else (*ordinary_day.ROWS, *command_rows.ROWS)
+    tables = detail_rows.TABLES if arguments.details else ordinary_day.TABLES | command_rows.TABLES
+    writes_page = not arguments.match and not arguments.before and arguments.rounds > 1
+    if writes_page:
+        # A run takes hours, so a renamed heading must fail before it.
+        report.check(tables, PAGE)
     load = Load(arguments.load or arguments.server.parent / "examples" / "cairn-load", LOAD_CORE)
     # The subscribers need more open files than the usual soft limit.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     WORK.mkdir(exist_ok=True)
     stop_all_at_exit()
     pin_self(LOAD_CORE)
-    results = []
+    results: dict[str, list[report.Result]] = {heading: [] for heading in tables}
     print(report.HEAD)
-    for row in rows:
-        if any(re.search(arguments.match, figure.name) for figure in row.figures):
-            for result in measure(row, PEERS | builds if row.has_peers else builds, load, arguments.rounds):
-                print(result.line() + result.remarks(), flush=True)
-                results.append(result)
-    if not arguments.match and not arguments.before and arguments.rounds > 1:
-        report.write(results, arguments.rounds, ROOT / "docs" / ("costs.md" if arguments.details else "benchmarks.md"))
+    for heading, rows in tables.items():
+        for row in rows:
+            if any(re.search(arguments.match, figure.name) for figure in row.figures):
+                for result in measure(row, PEERS | builds if row.has_peers else builds, load, arguments.rounds):
+                    print(result.line() + result.remarks(), flush=True)
+                    results[heading].append(result)
+    if writes_page:
+        report.write(results, arguments.rounds, PAGE)
 
 
 if __name__ == "__main__":

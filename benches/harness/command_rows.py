@@ -228,7 +228,7 @@ _COLLECTIONS = {
     "list": "'rpush', k, m",
     "stream": "'xadd', k, '*', 'field', m",
 }
-ROWS = (
+_COMMAND_ROWS = (
     _command("GET", 0.5, _batches("get")),
     _command("GET in database 1", None, replace(_batches("get"), databases="1")),
     _command("SET", 0.5, _batches("set")),
@@ -257,6 +257,8 @@ ROWS = (
     _command("SET of 1 MB", 0.85, _singles("set", 1_000_000, 200)),
     _two_workers("CPU time with two workers, over one", _batches("get,set")),
     _two_workers("the same at pipeline 1", _singles("get,set")),
+)
+_SAVE_ROWS = (
     Row((Figure("BGSAVE", "s", 1.0), Figure("start", "s", 0.27)), _save_and_restart),
     Row((Figure("start after a kill", "s", 0.5),), _start_after_kill),
     Row(
@@ -268,6 +270,8 @@ ROWS = (
         _save_under_load,
     ),
     Row((Figure("RENAME of a hash with 1 million fields", "ms", 20, True),), _rename),
+)
+_MEMORY_ROWS = (
     Row((Figure("resident memory after deletions", "MB", 1.0),), _after_deletions, rounds_max=1),
     _bytes("string key", 0.82, "'set', k, string.rep(m, 4)", 1),
     Row((Figure("memory: short key in 16 small databases", "B", None),), _many_databases, rounds_max=1),
@@ -277,3 +281,4 @@ ROWS = (
         for size, count in (("small", 5), ("large", 100_000))
     ),
 )
+TABLES = {"Commands": _COMMAND_ROWS, "Saves, starts and RENAME": _SAVE_ROWS, "Memory": _MEMORY_ROWS}

@@ -113,9 +113,8 @@ def _huge_collection(kind: collections.Kind, start: Start, _load: Load) -> Round
     yield (max(phase["same_worker"]["net_us"] for phase in counted) / 1e3,)
 
 
-ROWS = (
-    *replication.DETAIL_ROWS,
-    *full_sync.ROWS,
+_REPLICATION_ROWS = (*replication.DETAIL_ROWS, *full_sync.ROWS)
+_CLUSTER_ROWS = (
     Row((Figure("from kill -9 of a primary until its replica accepts writes", "s", None),), _failover, rounds_max=3),
     Row((Figure("`redis-cli --cluster reshard` of 1,000 slots with 160,000 keys", "s", None),), _reshard),
     _move(moves.MANY_KEYS, 0.5, 20),
@@ -136,6 +135,8 @@ ROWS = (
         rounds_max=1,
     ),
     Row((Figure("CPU time in cluster mode, over none", "x", None),), _cluster_mode, turns=TURNS),
+)
+_LOG_ROWS = (
     *(
         Row(
             (Figure(f"SET with `appendfsync always`, pipeline {pipeline}", "µs of wall time", None),),
@@ -170,3 +171,4 @@ ROWS = (
         for kind in collections.KINDS
     ),
 )
+TABLES = {"Replication": _REPLICATION_ROWS, "Clusters": _CLUSTER_ROWS, "The log and long waits": _LOG_ROWS}

@@ -19,7 +19,6 @@ def describe() -> dict:
         "memory_gib": round(int(memory.split()[1]) / 2**20),
         "kernel": platform.release().split("-")[0],
         "rustc": _line(["rustc", "--version"]),
-        "commit": _line(["git", "describe", "--always", "--dirty"]),
         "load_average": os.getloadavg()[0],
     }
 

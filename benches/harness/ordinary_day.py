@@ -64,7 +64,7 @@ def _written(name: str, writes_per_s: int, seconds: int = ROUND_S, is_concurrent
     return Row((figure,), _day(writes_per_s, ("written",), seconds=seconds), rounds_max=1, is_concurrent=is_concurrent)
 
 
-ROWS = (
+_ROWS = (
     Row(
         (
             Figure("ordinary day: written to the disk", "MB", 4.0, label="ordinary day: bytes written"),
@@ -88,3 +88,4 @@ ROWS = (
         rounds_max=1,
     ),
 )
+TABLES = {"An ordinary day": _ROWS}

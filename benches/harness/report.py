@@ -1,15 +1,16 @@
-"""Writes a table of results into a page of the manual. The text around the table stays as it is."""
+"""Writes tables of results into a page of the manual. The text around the tables stays as it is."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
 from . import machine, speed
 from .row import Figure
+from .server import HarnessError
 
 HEAD = "| work | unit | Redis 8.8 | Valkey 9.1 | Cairn | ratio |\n|---|---|---:|---:|---:|---:|"
-NEXT_HEADING = "\n## "
 
 
 def _median_ratio(values: Sequence[float], bases: Sequence[float]) -> float:
@@ -53,14 +54,40 @@ class Result:
         return text
 
 
-def write(results: Sequence[Result], round_count: int, page: Path) -> None:
-    text, host = page.read_text(), machine.describe()
-    source = (
-        f"Medians of up to {round_count} rounds with commit {host['commit']}, on {host['cores']} "
-        f"{'virtual ' if host['virtual'] else ''}cores ({host['cpu']}) with Linux {host['kernel']}."
-    )
-    table = "\n".join([HEAD, *(result.line() for result in results), "", source, ""])
-    start = text.index(HEAD)
-    page.write_text(text[:start] + table + text[text.index(NEXT_HEADING, start) :])
-    if percents := {result.figure.label: round(100 * result.ratio) for result in results if result.figure.label}:
+def source(round_count: int) -> str:
+    """Returns the sentence below a table, which names the rounds and this machine."""
+    host = machine.describe()
+    rounds = f"Medians of up to {round_count} rounds" if round_count > 1 else "One round"
+    cores = f"{host['cores']} {'virtual ' if host['virtual'] else ''}cores"
+    return f"{rounds}, on {cores} ({host['cpu']}) with Linux {host['kernel']}."
+
+
+def _find_table(text: str, heading: str) -> tuple[int, int]:
+    """Returns the start and the end of the table below `heading`, with the paragraph of its source."""
+    introduction = rf"^## {re.escape(heading)}\n(?:(?!#).*\n)*?"
+    table = rf"{re.escape(HEAD)}\n(?:\|.*\n)*\n(?:Medians|One round).*\n(?:.+\n)*"
+    found = re.search(f"{introduction}({table})", text, re.MULTILINE)
+    if not found:
+        raise HarnessError(f'the page needs the heading "{heading}", with a table and a line that names the machine')
+    return found.span(1)
+
+
+def check(headings: Iterable[str], page: Path) -> None:
+    """Fails if the page has no table below one of the headings."""
+    text = page.read_text()
+    for heading in headings:
+        _find_table(text, heading)
+
+
+def write(tables: Mapping[str, Sequence[Result]], round_count: int, page: Path) -> None:
+    """Replaces the table below each heading. If a table is missing, fails and leaves the page unchanged."""
+    text = page.read_text()
+    for heading, results in tables.items():
+        start, end = _find_table(text, heading)
+        is_repeated = any(len(result.cairn) > 1 for result in results)
+        lines = [HEAD, *(result.line() for result in results), "", source(round_count if is_repeated else 1), ""]
+        text = text[:start] + "\n".join(lines) + text[end:]
+    page.write_text(text)
+    labelled = [result for results in tables.values() for result in results if result.figure.label]
+    if percents := {result.figure.label: round(100 * result.ratio) for result in labelled}:
         speed.write(percents, page.with_name("speed.svg"))
