@@ -36,6 +36,14 @@ def wait_for_cluster(port):
     sys.exit(f"the cluster is down on port {port}")
 
 
+def start_cluster(stack, server, ports):
+    nodes = [start(stack, server, port, "--cluster-enabled", "yes") for port in ports]
+    create = ["redis-cli", "--cluster", "create", *nodes, "--cluster-yes"]
+    subprocess.run(create, check=True, timeout=TIMEOUT_S, stdout=subprocess.DEVNULL)
+    for port in ports:
+        wait_for_cluster(port)
+
+
 def run(binary, first_port, clients, without_cluster=()):
     """Runs the scripts on four ports from `first_port`, and returns the exit status.
 
@@ -46,11 +54,7 @@ def run(binary, first_port, clients, without_cluster=()):
     node_ports = range(first_port + 1, first_port + 4)
     with ExitStack() as stack:
         start(stack, server, first_port)
-        nodes = [start(stack, server, port, "--cluster-enabled", "yes") for port in node_ports]
-        create = ["redis-cli", "--cluster", "create", *nodes, "--cluster-yes"]
-        subprocess.run(create, check=True, timeout=TIMEOUT_S, stdout=subprocess.DEVNULL)
-        for port in node_ports:
-            wait_for_cluster(port)
+        start_cluster(stack, server, node_ports)
         for name, command in clients.items():
             for port, mode in ((first_port, "server"), (node_ports[0], "cluster")):
                 if mode == "cluster" and name in without_cluster:
