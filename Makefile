@@ -29,7 +29,7 @@ LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
-LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients web-tests
+LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
 LONG_soak := soak
 LONG_packages := package-tests
@@ -45,7 +45,7 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients
+    series-oracle sketch-clients guide-clients
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -144,6 +144,10 @@ search-clients: test-build ## Run applications on redis-om, RedisVL, langchain-r
 sketch-clients: test-build ## Run the functions of four client libraries for sketches and time series
 	$(STAGE) 'Real clients with sketches and time series'
 	tests/clients/sketches $(TEST_SERVER)
+
+guide-clients: test-build ## Run the examples of docs/connecting.md
+	$(STAGE) 'The examples of the guide to connecting'
+	tests/clients/guide $(TEST_SERVER)
 
 json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis, Redis Stack and Valkey and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, rejson-2.so and valkey-json.so))
