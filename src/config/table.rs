@@ -653,7 +653,7 @@ section "Time series" {
     ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],
         NoEffect("Long queries start threads as they need them.");
     /// The protocol of these queries.
-    ts_libmr_protocol: String = "INTERNAL".into(), "ts-libmr-protocol", Text(TextFormat::Short), [],
+    ts_libmr_protocol: String = "INTERNAL".into(), "ts-libmr-protocol", Text(TextFormat::Short), [MUTABLE],
         NoEffect("The nodes ask each other as they do for indexes.");
 }
 
