@@ -26,9 +26,10 @@ impl Engine {
 }
 
 fn check(engine: &Engine, live: &Arc<LiveIndex>) {
-    let (mut access, hasher, now_ms) =
-        (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher(), clock::unix_ms());
+    let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
     live.refresh_all(&mut access, hasher).unwrap();
+    // The refresh reads the clock itself. With an earlier time, the scan would find the keys that expired meanwhile.
+    let now_ms = clock::unix_ms();
     while live.update_expired(now_ms, &mut access, hasher).unwrap() {}
     let (snapshot, query) = (live.snapshot(), Query::parse(b"*", live.definition(), &QueryOptions::default()).unwrap());
     while live.index.work() {}
