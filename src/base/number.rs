@@ -129,7 +129,8 @@ impl DoubleText {
         DoubleText::with_limit(value, DOUBLE_AS_INTEGER_MAX)
     }
 
-    /// Is faster for a number with up to three decimal places. In rare cases, Redis writes more digits for it.
+    /// Like [`DoubleText::new`], but faster for a number with up to three decimal places. In rare cases, Redis writes
+    /// more digits for such a number.
     pub fn of_measurement(value: f64) -> DoubleText {
         let (size, mut text) = (value.abs(), DoubleText::default());
         let mut decimal = Decimal { digits: (size * 1000.0 + 0.5) as u64, exponent: -3 };

@@ -149,7 +149,8 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
 /// Returns the effect of copying the key `args[1]` to the key `args[2]` in `db`, and reserves log space for it. Each
 /// slot has its own log, so the log of another slot needs the whole value.
 ///
-/// `links` are those that a time series keeps. Its log needs the whole value too, because a replay must follow no link.
+/// `links` has the links that a time series keeps under its new name. Such a series is always logged as a whole value,
+/// because a replay cannot lock the slots of linked keys.
 fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex, links: Option<&Links>) -> Result<Effect, ReplyError> {
     let (from, to) = (args[1], args[2]);
     if SlotId::of_key(from) == SlotId::of_key(to) && links.is_none() {

@@ -22,8 +22,8 @@ use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
 use crate::store::SlotState;
 
-/// With a key and no options, this changes nothing. A primary sends it to mark a write to a slot that the command does
-/// not name, because a rewind cannot undo such a write.
+/// TS.ALTER without options changes nothing. A primary sends it as a marker when a command has written to a slot that
+/// is not in its arguments. A rewind cannot undo such a write.
 pub const LINKED_WRITE_MARKER: &str = "TS.ALTER";
 
 const WAIT_MS_MAX: u64 = 1000;
@@ -65,14 +65,15 @@ pub(super) fn needs_serial_lock(engine: &Engine, session: &Session, command: &Co
 }
 
 impl Engine {
-    /// Returns false if a link between these keys has no effect.
+    /// Returns true if a rule can link these keys: they differ, and in a cluster they have the same slot.
     pub fn may_link(&self, key: &[u8], other: &[u8]) -> bool {
         key != other && (!self.cluster.is_enabled() || SlotId::of_key(key) == SlotId::of_key(other))
     }
 }
 
 impl Cx<'_> {
-    /// The command must not have changed anything yet, and must return the error of this call.
+    /// Locks the slot of a linked key. The command must not have changed anything yet. If this fails, the command must
+    /// return the error.
     pub fn lock_linked_key(&mut self, key: &[u8]) -> CommandResult {
         assert!(self.command.has(FOLLOWS_LINKS), "the row of the command has the flag");
         let (engine, id, slots) = (self.engine(), SlotId::of_key(key), &mut self.keyspace.slots);

@@ -194,7 +194,7 @@ fn rdb_steps(sketch: &impl Sketch) -> Vec<(Vec<u8>, Option<Cells>)> {
     steps
 }
 
-/// Of cells, it writes only the tag.
+/// For cells, this writes only the tag. [`Parts`] writes their length and content.
 fn write_field(encoder: &mut RdbEncoder<impl Write>, field: Field<'_>) -> io::Result<()> {
     match field {
         Field::Integer(integer) => encoder.write_integer_field(integer),

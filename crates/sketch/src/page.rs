@@ -34,8 +34,8 @@ impl Page {
         if *self.may_be_shared.get_mut() {
             self.make_unique();
         }
-        // SAFETY: only `clone` makes another `Arc`, and it sets the flag. It cannot run during this borrow. So this page
-        // is the only owner, and `make_mut` has synchronized with the earlier ones.
+        // SAFETY: only `clone` makes another `Arc`, and it sets the flag. The flag is false here, and `clone` cannot run
+        // while `self` is borrowed. So this page is the only owner. `make_mut` has synchronized with all earlier owners.
         unsafe { &mut *Arc::as_ptr(&self.bytes).cast_mut() }
     }
 

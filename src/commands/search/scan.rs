@@ -63,7 +63,7 @@ pub(super) struct Scan<'a> {
     scope: Option<Box<Scope<'a>>>,
     /// In a cluster, the hits whose keys were gone.
     missing_keys: RefCell<BTreeSet<Vec<u8>>>,
-    /// By the id of the document.
+    /// The copies that a second scan makes, by the id of their document.
     copies: BTreeMap<u64, KeyCopy>,
     /// For FT.HYBRID, the two queries that have found the lists of `query`.
     united: Vec<Query>,

@@ -16,7 +16,7 @@ use crate::resp::ReplyError;
 use crate::store::{ValueType, series};
 use crate::types::features::Feature;
 
-/// The destination, the two links, and one more for the names of the added labels.
+/// Each rule needs log space for four effects: its destination, its two links, and a reserve for the added labels.
 const EFFECTS_PER_RULE: usize = 4;
 const NEEDS_HASH_TAG: ReplyError = ReplyError::new(
     "CROSSSLOT With ts-compaction-policy, a new time series needs a hash tag, such as {sensor:1}, or TS.CREATE",

@@ -1,8 +1,8 @@
 //! The links between the source and the destination of a rule.
 //!
-//! A link counts only while both keys name each other. So DEL, expiry and eviction need not look at the other key, and a
-//! rule works again when both keys have arrived in a new place. As in Redis, a copy has no links, and RENAME drops the
-//! broken ones. Otherwise the new name could make them count.
+//! A link is *valid* while both keys name each other. Otherwise it is *broken*, and has no effect. So DEL, expiry and
+//! eviction need not look at the other key, and a rule works again after both keys have moved. As in Redis, a copy has
+//! no links, and RENAME removes the broken links. Otherwise the new name could make them valid.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,14 +35,14 @@ pub struct Links {
 }
 
 impl Links {
-    /// Returns `None` unless the key is a series with links. They may have no effect.
+    /// Returns the valid and the broken links of a key. Returns `None` if it has no links, or is not a series.
     pub fn named_by(cx: &mut Cx<'_>, key: &[u8]) -> Option<Links> {
         let series = peek(cx, key).filter(|series| series.source().is_some() || !series.rules().is_empty())?;
         let destinations = series.rules().iter().map(|rule| rule.destination().into()).collect();
         Some(Links { source: series.source().map(Arc::from), destinations })
     }
 
-    /// Locks the linked keys, and returns the links that count.
+    /// Locks the linked keys, and returns the valid links.
     pub fn lock(mut self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Links, ReplyError> {
         for other in self.source.iter().chain(&self.destinations) {
             if cx.engine().may_link(key, other) {
@@ -66,13 +66,13 @@ impl Links {
         self
     }
 
-    /// Returns a test for the destinations that the series names. It must get them in their order.
+    /// Returns a function that tells if a destination is in this list. Call it for each rule, in the order of the rules.
     pub(super) fn destination_test(&self) -> impl FnMut(&[u8]) -> bool {
         let mut valid = self.destinations.iter().peekable();
         move |key| valid.next_if(|next| &next[..] == key).is_some()
     }
 
-    /// If the value is a series, removes all its other links.
+    /// If the value is a series, removes each of its links that is not in `self`.
     pub fn keep_only(&self, entry: &mut Entry) {
         if entry.view().has_type(ValueType::TimeSeries) {
             series_mut(entry).set_source(self.source.as_deref());
@@ -157,7 +157,7 @@ pub(super) fn latest(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Sample>, Repl
     Ok(links.lock(cx, key)?.source.and_then(|source| peek(cx, &source)?.rule(key)?.latest()))
 }
 
-/// Removes the links of a key that do not count, so that they cannot count again.
+/// Removes each link of a key that is not in `valid`, so that it cannot become valid later.
 pub(super) fn remove_broken(cx: &mut Cx<'_>, key: &[u8], valid: &Links) -> CommandResult {
     let named = Links::named_by(cx, key).unwrap_or_default();
     if named.source != valid.source {
@@ -173,7 +173,7 @@ pub(super) fn removal_log_bytes(series: &Series, key: &[u8]) -> usize {
     DELETE_OPERATIONS_MAX * rule_log_bytes(series) + (1 + series.rules().len()) * (LOG_BYTES + key.len())
 }
 
-/// Links two series that have no broken links.
+/// Adds a rule between two series. The caller has removed their broken links.
 pub(super) fn link(
     cx: &mut Cx<'_>,
     (source, destination): (&[u8], &[u8]),
@@ -196,7 +196,8 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let mut log_bytes = removal_log_bytes(find(cx, source)?, source);
     let mut of_source = Links::lock_valid(cx, source)?;
-    // Redis drops a link earlier than Cairn, for example at a read. Its command must succeed here too.
+    // Redis drops a link earlier than Cairn, for example at a read. So a command from a primary or
+    // from a file replaces the links that are in its way.
     let replaces = cx.session.has_final_writes();
     if of_source.source.take().is_some() && !replaces {
         return Err(ReplyError::new("ERR TSDB: the source key already has a source rule"));

@@ -57,7 +57,7 @@ fn find<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<&'k Series, ReplyError> {
     entry.map(series_of).ok_or(MISSING)
 }
 
-/// Returns `None` for a key of another type, too. Counts no hit or miss.
+/// Returns `None` if the key is missing or has another type. Counts no hit or miss.
 fn peek<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Option<&'k Series> {
     cx.keyspace.peek(key).filter(|entry| entry.has_type(ValueType::TimeSeries)).map(series_of)
 }

@@ -158,7 +158,8 @@ impl LiveIndex {
         self.definition().idle_seconds_max.is_some_and(|seconds| self.idle_ms() >= 1000 * seconds)
     }
 
-    /// Notes that the present documents expire, if the change with this ballot removes the index.
+    /// Remembers the id of the last document. If the change with this ballot removes the index, the keys of the
+    /// documents up to this id are removed too.
     pub fn announce_expiry(&self, ballot: Version) {
         *self.expiry.lock() = Some((ballot, self.index.last_id()));
     }

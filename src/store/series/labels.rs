@@ -1,7 +1,7 @@
 //! Finds the keys of time series by their labels.
 //!
-//! A series is listed for as long as its value exists. So no command, flush or full sync must update the index, and one
-//! index serves all databases and all keyspaces of the process. In return it has too many keys, for example those of
+//! A series is listed for as long as its value exists. So commands, flushes and full syncs need not update the index, and
+//! one index serves all databases and all keyspaces of the process. But it has too many keys, for example those of
 //! values that wait to be freed. A query must test each key that it gets.
 //!
 //! A thread may hold slots while it locks the index, but not the other way round.

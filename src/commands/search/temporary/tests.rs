@@ -101,7 +101,7 @@ fn use_second_shard_during_a_pause() {
     NODES.with_borrow(|nodes| nodes[1].engine.indexes.find(b"i").unwrap().note_use());
 }
 
-/// A client could not do this, because the cluster has no bus and is therefore down.
+/// Writes the key by a replay. The test cluster has no bus, so it refuses the commands of clients with CLUSTERDOWN.
 fn add_key_to_second_shard() {
     let mut replayer = Replayer::new(NODES.with_borrow(|nodes| nodes[1].engine.clone()));
     replayer.replay_command(SlotId::of_key(NEW_KEY), 0, 0, &[b"HSET", NEW_KEY, b"n", b"1"]).unwrap();
