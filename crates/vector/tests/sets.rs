@@ -40,7 +40,7 @@ fn described(content: &Content) -> Vec<String> {
         let layers: Vec<_> = (0..=element.level()).map(links).collect();
         format!("{:?} {:?} {:?} {layers:?}", element.name(), element.attributes(), element.code())
     };
-    (0..content.len() as u32).map(describe).collect()
+    (0..content.len() as u32).map(describe).chain([content.highest_id().to_string()]).collect()
 }
 
 fn reachable_count(set: &VectorSet) -> usize {

@@ -119,8 +119,7 @@ pub fn vinfo(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         ("max-level", set.top_level().into()),
         ("attributes-count", set.attribute_count()),
         ("vset-uid", *id as usize),
-        // In RDB data, the ids are the numbers from 1 to the size.
-        ("hnsw-max-node-uid", set.len()),
+        ("hnsw-max-node-uid", set.highest_id() as usize),
     ];
     cx.reply.map(1 + numbers.len());
     cx.reply.simple("quant-type");

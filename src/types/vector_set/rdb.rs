@@ -34,6 +34,8 @@ pub(in crate::types) struct Head {
     settings: Settings,
     count: usize,
     has_attributes: bool,
+    /// The id that the last element gets. A reader finds it there.
+    highest_id: u64,
 }
 
 fn write_number<W: Write>(encoder: &mut RdbEncoder<W>, number: u64) -> io::Result<()> {
@@ -50,6 +52,7 @@ impl Head {
             settings: content.settings().clone(),
             count: content.len(),
             has_attributes: content.attribute_count() > 0,
+            highest_id: content.highest_id(),
         }
     }
 
@@ -73,7 +76,10 @@ impl Head {
         }
         write_text(encoder, body)?;
         // Redis has no id 0.
-        let id_of = |element: Element<'_>| u64::from(element.node()) + 1;
+        let id_of = |element: Element<'_>| match u64::from(element.node()) + 1 {
+            id if id == self.count as u64 => self.highest_id,
+            id => id,
+        };
         let count = 3 + (0..=level).map(|layer| 2 + element.links(layer).count() as u64).sum::<u64>();
         let mut write = |number| write_number(encoder, number);
         [count, id_of(element), level.into()].into_iter().try_for_each(&mut write)?;
@@ -116,7 +122,7 @@ impl<R: Read> Items<'_, R> {
         let m = if form >> 8 == 0 { FIRST_M } else { form >> 8 };
         let settings = Coding::from_number(form as u8).map(|coding| Settings { dimension, coding, m, projection });
         let settings = self.valid(settings.filter(|settings| settings.is_valid() && count > 0))?;
-        Ok(Head { settings, count, has_attributes: flags & ATTRIBUTES != 0 })
+        Ok(Head { settings, count, has_attributes: flags & ATTRIBUTES != 0, highest_id: 0 })
     }
 }
 
@@ -147,7 +153,7 @@ impl StoredElement {
 
 pub(super) fn read<R: Read>(source: &mut ChecksumReader<R>) -> Result<VectorSet, RdbError> {
     let (mut items, mut element) = (Items(source), StoredElement::default());
-    let Head { settings, count, has_attributes } = items.head()?;
+    let Head { settings, count, has_attributes, .. } = items.head()?;
     let mut set = VectorSet::new(settings);
     let mut nodes_by_id = HashMap::with_hasher(FixedState::with_seed(random::below(u64::MAX)));
     for _ in 0..count {
@@ -163,5 +169,6 @@ pub(super) fn read<R: Read>(source: &mut ChecksumReader<R>) -> Result<VectorSet,
         }
         items.valid(element.load(&mut set, &mut nodes_by_id))?;
     }
+    set.raise_highest_id(nodes_by_id.into_keys().max().unwrap_or(0));
     items.expect(tag::END).map(|()| set)
 }

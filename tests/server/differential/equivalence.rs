@@ -176,14 +176,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"COMMAND", Reply::Array(_), Reply::Array(_)) if subcommand == b"LIST" => {
             sorted(tested, 1) == sorted(oracle, 1)
         }
-        // Each server draws the levels of the elements. The highest id of Redis also counts the replaced elements.
+        // Each server draws the levels of the elements.
         (b"VINFO", _, _) if !tested.is_error() && !oracle.is_error() => {
-            let rest = |reply| without_field(&without_field(reply, "max-level"), "hnsw-max-node-uid");
-            let highest_id = |reply: &Reply| reply.field("hnsw-max-node-uid").integer();
-            tested == oracle
-                || rest(tested) == rest(oracle)
-                    && highest_id(tested) == tested.field("size").integer()
-                    && highest_id(tested) <= highest_id(oracle)
+            without_field(tested, "max-level") == without_field(oracle, "max-level")
         }
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),

@@ -7,6 +7,7 @@
 //! addition    2; the level; the name, the attributes and the code, as texts. The element becomes the last node
 //! removal     3; the name, as a text. The links of the element are removed, and the last node gets its number
 //! attributes  4; the name and the attributes, as texts
+//! highest id  5; the id, in eight bytes. An addition raises the id by one without this operation
 //! edit        128, plus 64 to unlink, plus 32 if the first node is that of the last edit, plus the layer; the nodes
 //! text        its length; its bytes
 //! ```
@@ -28,6 +29,7 @@ mod tag {
     pub const ADD: u8 = 2;
     pub const REMOVE: u8 = 3;
     pub const ATTRIBUTES: u8 = 4;
+    pub const HIGHEST_ID: u8 = 5;
     pub const EDIT: u8 = 128;
     pub const UNLINK: u8 = 64;
     pub const SAME_NODE: u8 = 32;
@@ -78,6 +80,9 @@ impl Changes {
             let earlier = graph.links(node, layer).filter(|other| *other < node);
             self.edit(earlier.map(|other| Edit { action: Action::Link, layer, ends: [node, other] }));
         }
+        if node as usize + 1 == content.len() {
+            self.highest_id(content.highest_id);
+        }
     }
 
     pub(super) fn add(&mut self, level: u8, texts: &Texts, code: &[u8]) {
@@ -90,6 +95,11 @@ impl Changes {
 
     pub(super) fn set_attributes(&mut self, name: &[u8], attributes: &[u8]) {
         self.write(&[tag::ATTRIBUTES], &[name, attributes]);
+    }
+
+    pub(super) fn highest_id(&mut self, id: u64) {
+        self.write(&[tag::HIGHEST_ID], &[]);
+        self.write(&id.to_le_bytes(), &[]);
     }
 
     pub(super) fn edit(&mut self, edits: impl IntoIterator<Item = Edit>) {
@@ -117,6 +127,7 @@ enum Operation<'c> {
     Add { level: u8, name: &'c [u8], attributes: &'c [u8], code: &'c [u8] },
     Remove(&'c [u8]),
     SetAttributes { name: &'c [u8], attributes: &'c [u8] },
+    HighestId(u64),
     Edit(Edit),
 }
 
@@ -142,6 +153,7 @@ impl<'c> ParsedChanges<'c> {
                 },
                 tag::REMOVE => Operation::Remove(reader.text()?),
                 tag::ATTRIBUTES => Operation::SetAttributes { name: reader.text()?, attributes: reader.text()? },
+                tag::HIGHEST_ID => Operation::HighestId(u64::from_le_bytes(reader.array()?)),
                 tag::EDIT.. => {
                     first = if tag & tag::SAME_NODE == 0 { reader.number()? } else { first };
                     let action = if tag & tag::UNLINK == 0 { Action::Link } else { Action::Unlink };
@@ -171,6 +183,7 @@ impl<'c> ParsedChanges<'c> {
                 Operation::SetAttributes { name, attributes } => {
                     set.set_attributes(name, attributes, &mut Changes::default());
                 }
+                Operation::HighestId(id) => set.raise_highest_id(id),
                 Operation::Edit(edit) => _ = set.content.graph.apply(edit),
             }
         }

@@ -20,6 +20,8 @@ use crate::graph::{Action, Edit, Graph, LEVEL_MAX};
 
 /// Estimate for the heads of the two texts of an element, and for its place in the tree of names.
 const ELEMENT_OVERHEAD_BYTES: usize = 72;
+/// Clients read an id as a signed number.
+const ID_MAX: u64 = i64::MAX as u64;
 
 /// The properties that a set gets with its first element.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,6 +76,7 @@ pub struct Content {
     settings: Settings,
     graph: Graph<Texts>,
     attribute_count: usize,
+    highest_id: u64,
 }
 
 impl Content {
@@ -92,6 +95,12 @@ impl Content {
     /// Returns the number of elements that have attributes.
     pub fn attribute_count(&self) -> usize {
         self.attribute_count
+    }
+
+    /// Returns the id that Redis gave to the latest vector. Each addition or replacement gets the next id. So the id
+    /// is never below [`Content::len`].
+    pub fn highest_id(&self) -> u64 {
+        self.highest_id
     }
 
     pub fn top_level(&self) -> u8 {
@@ -128,7 +137,8 @@ impl Deref for VectorSet {
 impl VectorSet {
     pub fn new(settings: Settings) -> VectorSet {
         assert!(settings.is_valid());
-        let content = Content { graph: Graph::new(settings.codec(), settings.m), settings, attribute_count: 0 };
+        let graph = Graph::new(settings.codec(), settings.m);
+        let content = Content { graph, settings, attribute_count: 0, highest_id: 0 };
         VectorSet { content, nodes_by_name: BTreeMap::new(), text_bytes: 0 }
     }
 
@@ -166,6 +176,8 @@ impl VectorSet {
             (old.is_none(), Texts::new(name, attributes.or(old.map(Element::attributes)).unwrap_or(b"")));
         if old.is_some_and(|old| old.code() == code) {
             attributes.inspect(|attributes| _ = self.set_attributes(name, attributes, changes));
+            self.raise_highest_id(self.highest_id + 1);
+            changes.highest_id(self.highest_id);
             return false;
         }
         self.remove(name, changes);
@@ -213,11 +225,17 @@ impl VectorSet {
         others.into_iter().for_each(|other| _ = graph.apply(Edit { action: Action::Link, layer, ends: [node, other] }));
     }
 
-    /// Counts the texts of the next node. Returns false and changes nothing if the name exists.
+    /// Ignores an id below the present one.
+    pub fn raise_highest_id(&mut self, id: u64) {
+        self.content.highest_id = self.highest_id.max(id.min(ID_MAX));
+    }
+
+    /// Counts the next node and its texts. Returns false and changes nothing if the name exists.
     fn note_added(&mut self, texts: &Texts) -> bool {
         let node = self.len() as u32;
         let is_new = *self.nodes_by_name.entry(texts.name.clone()).or_insert(node) == node;
         if is_new {
+            self.raise_highest_id(self.highest_id + 1);
             self.text_bytes += texts.bytes();
             self.content.attribute_count += usize::from(texts.attributes.is_some());
         }
@@ -240,6 +258,7 @@ impl VectorSet {
     pub fn assert_valid(&self) {
         self.graph.assert_valid();
         assert_eq!(self.nodes_by_name.len(), self.len());
+        assert!(self.highest_id >= self.len() as u64);
         assert!(self.nodes_by_name.iter().all(|(name, node)| self.element(*node).name() == &**name));
         let texts = || self.graph.table().iter().map(|(_, texts)| texts);
         assert_eq!(self.text_bytes, texts().map(Texts::bytes).sum());
