@@ -26,7 +26,7 @@ const SCANNED_PER_LOOKUP: usize = 5;
 /// To list this many matches of a filter takes about as long as one step in the graph.
 const MATCHES_PER_STEP: usize = 8;
 /// A filter is wide if its estimated matches are at least the number of vectors divided by this.
-const WIDE_DIVISOR: usize = 4;
+const WIDE_DIVISOR: usize = 16;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;
 
@@ -167,7 +167,12 @@ impl Snapshot {
 
 impl Finder<'_, '_> {
     fn accepts(&self, id: u64, slot: u16) -> bool {
-        self.snapshot.locate(id, slot).is_some_and(|(index, document)| {
+        self.locate_accepted(id, slot).is_some()
+    }
+
+    /// Returns the segment of a document and its number there, unless `sets` or `key_filter` leave it out.
+    fn locate_accepted(&self, id: u64, slot: u16) -> Option<(usize, u32)> {
+        self.snapshot.locate(id, slot).filter(|&(index, document)| {
             self.sets.as_ref().is_none_or(|sets| sets[index].contains(document))
                 && self.key_filter.is_none_or(|filter| filter(slot, self.snapshot.parts[index].segment.key(document)))
         })
@@ -261,8 +266,7 @@ impl Finder<'_, '_> {
         let accepts = |id, slot| {
             let test =
                 |(index, document)| selector(index).select_of(root, &[document]).inspect_err(|_| has_failed.set(true));
-            self.accepts(id, slot)
-                && self.snapshot.locate(id, slot).map(test).is_some_and(|it| it.is_ok_and(|it| !it.is_empty()))
+            self.locate_accepted(id, slot).map(test).is_some_and(|it| it.is_ok_and(|it| !it.is_empty()))
         };
         let wanted = count * view.per_document_max.min(2);
         let limits =

@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use smallvec::SmallVec;
 
 use super::GraphView;
-use crate::kernels::prefetch;
+use crate::kernels::{prefetch, prefetch_rest};
 use crate::rank::{Nearest, Ranked};
 use crate::table::PayloadFilter;
 use crate::{MustStop, Stopped};
@@ -206,12 +206,20 @@ impl<T: Clone + Default> GraphView<T> {
                 }
                 results.visit(node, visited.nodes.len())?;
                 let others = visited.add(self.links(node.node(), layer), 2 * self.m, self.len());
+                // A prefetch waits if its page is not in the TLB. So only the likely next node gets one for its links.
+                let next = unvisited.peek().map_or(Ranked::LAST, |Reverse(next)| *next);
+                if next != Ranked::LAST {
+                    prefetch(self.bottom_links.get(next.node()));
+                }
                 fresh.clear();
                 fresh.extend(others.iter().map(|other| table.code(*other)).inspect(|code| prefetch(code)));
-                for (&other, code) in others.iter().zip(&fresh) {
+                for (at, (&other, code)) in others.iter().zip(&fresh).enumerate() {
+                    fresh.get(at + 1).inspect(|later| prefetch_rest(later));
                     let other = Ranked::new(table.codec.distance(query, code), other);
                     if other < nearest.bound || Some(other) < results.bound() {
-                        prefetch(self.bottom_links.get(other.node()));
+                        if other < next {
+                            prefetch(self.bottom_links.get(other.node()));
+                        }
                         nearest.offer(other);
                         unvisited.push(Reverse(other));
                     }

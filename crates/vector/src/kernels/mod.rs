@@ -94,13 +94,21 @@ fn call<R>(sum: Sum<R>, one: &[u8], other: &[u8]) -> R {
     unsafe { sum(one, other) }
 }
 
-/// Asks the processor to load this memory into its cache.
+/// Limit for one [`prefetch`], so that several of them fit into the queue of the processor.
+const PREFETCH_BYTES_MAX: usize = 512;
+
+/// Asks the processor to load the bytes that [`prefetch`] leaves out. Call it shortly before their use.
+#[inline(always)]
+pub(crate) fn prefetch_rest(bytes: &[u8]) {
+    // The processor loads later bytes automatically.
+    bytes.chunks(PREFETCH_BYTES_MAX).skip(1).take(3).for_each(prefetch);
+}
+
+/// Asks the processor to load the start of this memory into its cache.
 #[inline(always)]
 pub(crate) fn prefetch<E>(memory: &[E]) {
     const LINE_BYTES: usize = 64;
-    /// Limit for one prefetch. The processor loads the later bytes automatically.
-    const BYTES_MAX: usize = 512;
-    let (start, bytes) = (memory.as_ptr().cast::<i8>(), size_of_val(memory).min(BYTES_MAX));
+    let (start, bytes) = (memory.as_ptr().cast::<i8>(), size_of_val(memory).min(PREFETCH_BYTES_MAX));
     let (mut line, end) = (start.wrapping_sub(start.addr() % LINE_BYTES), start.wrapping_add(bytes));
     while line < end {
         #[cfg(target_arch = "x86_64")]
