@@ -38,6 +38,8 @@ pub struct SyncReasons {
     /// A transaction with REPLICAOF may have changed data that no stream has.
     pub has_left_stream: bool,
     pub has_changed_whole_database: bool,
+    /// A rule has written to another slot. A replica remembers this until its next full sync, so healing keeps it.
+    pub has_linked_slots: bool,
     pub failed_rewinds: u64,
     /// Number of starts and promotions of primaries.
     pub new_ids: u64,
@@ -58,6 +60,7 @@ impl SyncReasons {
         let has_unused_id = history.earlier.last().is_some_and(|point| point.offset == history.end.offset);
         let has_reason = self.may_lack_common_id()
             || self.has_changed_whole_database
+            || self.has_linked_slots
             || has_unused_id
             || self.failed_rewinds >= FAILED_REWINDS_MAX;
         assert!(has_reason, "machine {machine} takes a full sync without a reason");

@@ -158,7 +158,9 @@ fn random_step(rng: &mut Rng, machine_count: usize, primary: MachineId, crashes:
     let events_max = 1 << rng.below(8);
     let events = rng.below(events_max);
     match rng.below(200) {
-        0..=14 => Step::Write(mostly_primary, WriteKind::Single),
+        0..=11 => Step::Write(mostly_primary, WriteKind::Single),
+        12 if rng.below(2) == 0 => Step::Write(mostly_primary, WriteKind::RuleAcrossSlots),
+        12..=14 => Step::Write(mostly_primary, WriteKind::Rule),
         15..=24 => Step::Write(mostly_primary, WriteKind::Several),
         25..=39 => Step::Write(mostly_primary, WriteKind::Register(register)),
         40 => Step::Write(mostly_primary, WriteKind::Large),

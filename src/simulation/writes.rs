@@ -27,6 +27,10 @@ pub enum WriteKind {
     Several,
     /// RENAME or COPY between two slots.
     Move,
+    /// A sample whose rule writes another key of its slot.
+    Rule,
+    /// A sample whose rule writes another slot. A rewind cannot undo it.
+    RuleAcrossSlots,
     /// FLUSHDB or SWAPDB. A rewind cannot undo them.
     WholeDatabase,
     /// FLUSHALL. It also removes the registers.
@@ -86,6 +90,19 @@ fn unmarked(rng: &mut Rng) -> String {
     }
 }
 
+/// Returns commands that close a bucket of a rule, and may create the rule or open the bucket again.
+fn samples(rng: &mut Rng, source: &str, destination: &str, id: WriteId) -> Vec<String> {
+    let (mut commands, start) = (Vec::new(), 100 * id);
+    if rng.below(2) == 0 {
+        commands.push(format!("DEL {source} {destination}"));
+        commands.extend([source, destination].map(|key| format!("TS.CREATE {key} RETENTION 25")));
+        commands.push(format!("TS.CREATERULE {source} {destination} AGGREGATION sum 10"));
+    }
+    commands.extend([1, 8, 31].map(|offset| format!("TS.ADD {source} {} 1", start + offset)));
+    commands.extend((rng.below(2) == 0).then(|| format!("TS.DEL {source} {} +", start + 30)));
+    commands
+}
+
 /// Returns the command lines of a write. They change the data set in one step.
 pub fn lines(rng: &mut Rng, kind: WriteKind, id: WriteId) -> Vec<String> {
     let mark = format!("<{id}>");
@@ -114,6 +131,8 @@ pub fn lines(rng: &mut Rng, kind: WriteKind, id: WriteId) -> Vec<String> {
                 if rng.below(2) == 0 { format!("RENAME {from} {to}") } else { format!("COPY {from} {to} REPLACE") };
             vec![format!("APPEND {from} {mark}"), moved]
         }
+        WriteKind::Rule => [samples(rng, "{a}raw", "{a}sums", id), vec![single(rng, &mark)]].concat(),
+        WriteKind::RuleAcrossSlots => [samples(rng, "{b}raw", "{c}sums", id), vec![single(rng, &mark)]].concat(),
         // Database 0 keeps its registers.
         WriteKind::WholeDatabase => {
             vec!["SELECT 1".into(), ["FLUSHDB", "SWAPDB 1 2"][rng.below(2) as usize].into(), single(rng, &mark)]

@@ -203,6 +203,29 @@ fn write_of_any_type(rng: &mut Rng) -> RequestWords {
     parse_request(&creation.unwrap_or_else(|| row(value_type, &key, rng.below(6), &text)))
 }
 
+/// Uses a few keys that other commands also rename, copy and delete. Rules cross slots, and samples expire.
+fn series_command(rng: &mut Rng) -> RequestWords {
+    const KEYS: [&str; 4] = ["{a}:0", "{a}:1", "{b}:0", "lone:0"];
+    let (key, other, time) = (one_of(rng, &KEYS), one_of(rng, &KEYS), rng.below(100));
+    parse_request(&match rng.below(6) {
+        0 => format!("TS.CREATERULE {key} {other} AGGREGATION {} 10", one_of(rng, &["sum", "avg", "twa"])),
+        1 => format!("TS.DEL {key} {time} {}", time + rng.below(100)),
+        2 => format!("TS.MADD {key} {time} 1 {other} {time} 2 {key} {} 3", time + 10),
+        _ => format!("TS.ADD {key} {time} 1 RETENTION {} DUPLICATE_POLICY SUM", 30 * rng.below(2)),
+    })
+}
+
+/// Returns the commands that give a series a rule, and use it.
+fn series_batch(rng: &mut Rng) -> Vec<RequestWords> {
+    let destination = one_of(rng, &["{a}:1", "{b}:0"]);
+    let start = format!(
+        "DEL {{a}}:0 {destination};TS.CREATE {{a}}:0 RETENTION 30;TS.CREATE {destination};\
+         TS.CREATERULE {{a}}:0 {destination} AGGREGATION sum 10;TS.MADD {{a}}:0 1 1 {{a}}:0 8 2 {{a}}:0 35 4"
+    );
+    let start = start.split(';').map(parse_request).take(if one_in(rng, 3) { 5 } else { 0 });
+    start.chain((0..3).map(|_| series_command(rng))).collect()
+}
+
 fn all_keys_command(rng: &mut Rng) -> RequestWords {
     match rng.below(12) {
         0 => parse_request("FLUSHDB"),
@@ -232,7 +255,7 @@ pub fn command(rng: &mut Rng) -> RequestWords {
 /// Returns what a client sends at once: several commands or a transaction.
 pub fn batch(rng: &mut Rng) -> Vec<RequestWords> {
     let count = 1 + rng.below(5);
-    let mut lines: Vec<RequestWords> = (0..count).map(|_| command(rng)).collect();
+    let mut lines = if one_in(rng, 12) { series_batch(rng) } else { (0..count).map(|_| command(rng)).collect() };
     if one_in(rng, 4) {
         lines.insert(0, parse_request("MULTI"));
         lines.push(parse_request(if one_in(rng, 10) { "DISCARD" } else { "EXEC" }));

@@ -42,7 +42,8 @@ impl World {
                 assert_eq!(position(id), position(self.primary), "machine {id} has another position than the primary");
                 self.checks.check_remaining_files(id, self.host(id).path());
             }
-            self.checks.sync_reasons = SyncReasons::default();
+            let has_linked_slots = self.checks.sync_reasons.has_linked_slots;
+            self.checks.sync_reasons = SyncReasons { has_linked_slots, ..SyncReasons::default() };
             return;
         }
     }

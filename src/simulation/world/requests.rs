@@ -21,6 +21,7 @@ impl World {
         tracing::info!("{:.150}", lines.join("; "));
         self.checks.sync_reasons.has_changed_whole_database |=
             matches!(kind, WriteKind::WholeDatabase | WriteKind::AllDatabases);
+        self.checks.sync_reasons.has_linked_slots |= kind == WriteKind::RuleAcrossSlots;
         let register = match kind {
             WriteKind::Register(register) => Some(self.clients.call(register, Some(write))),
             _ => None,
