@@ -7,24 +7,21 @@ The servers have one core, and take turns. Commands arrive in pipelines of 32. T
 this machine in /proc, read 100 times a second while the other rows are measured.
 """
 
-import argparse
 import re
 import statistics
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 from random import Random
 from threading import Event, Thread
 
+from harness import beside_module
 from harness.pipelines import Command, ask, batches, cpu_s, report, used_bytes
-from harness.server import Program, Server, pin_self, stop_all_at_exit
+from harness.server import Server
 
-REDIS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
-SERVER_CPU, LOAD_CPU = "0", "1"
 FIRST_PORT = 21970
 SERIES = 100_000
 START_MS, STEP_MS = 1_700_000_000_000, 1000
@@ -136,27 +133,13 @@ def memory(name: str, servers: Sequence[Server], samples: Samples, divisor: int)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("server", type=Path)
-    parser.add_argument("modules", type=Path)
-    parser.add_argument("--rounds", type=int, default=3)
-    arguments = parser.parse_args()
-    stop_all_at_exit()
-    pin_self(LOAD_CPU)
-    module = ("--loadmodule", str(arguments.modules.resolve() / "redistimeseries.so"))
-    programs = (Program("Redis", str(REDIS), module), Program("Cairn", str(arguments.server.resolve())))
     random = Random(1)
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        servers = [
-            stack.enter_context(Server(program, FIRST_PORT + number, SERVER_CPU, folder / str(number), 1))
-            for number, program in enumerate(programs)
-        ]
+    with beside_module.start(__doc__, "redistimeseries.so", FIRST_PORT) as (servers, round_count):
         print("| CPU time per command | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")
         with recording() as counters:
-            writes(servers, arguments.rounds, random)
+            writes(servers, round_count, random)
             flush(servers)
-            reads(servers, arguments.rounds, random)
+            reads(servers, round_count, random)
         changing = {key: rows for key, rows in counters.items() if len({value for _, value in rows}) > 100}
         length = sum(map(len, changing.values()))
         print("\n| memory | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")

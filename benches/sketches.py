@@ -7,20 +7,15 @@ The servers have one core and no log, and take turns. Commands arrive in pipelin
 commands, so their filters have the same bits.
 """
 
-import argparse
 import statistics
-import tempfile
 from bisect import bisect
 from collections.abc import Callable
-from contextlib import ExitStack
-from pathlib import Path
 from random import Random
 
+from harness import beside_module
 from harness.pipelines import ask, batches, cpu_s, report
-from harness.server import Program, Server, pin_self, stop_all_at_exit
+from harness.server import Server
 
-REDIS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
-SERVER_CPU, LOAD_CPU = "0", "1"
 FIRST_PORT = 21960
 COMMANDS = 200_000
 SETUP = (
@@ -80,29 +75,15 @@ def report_errors(servers: list[Server], random: Random) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("server", type=Path)
-    parser.add_argument("modules", type=Path)
-    parser.add_argument("--rounds", type=int, default=3)
-    arguments = parser.parse_args()
-    stop_all_at_exit()
-    pin_self(LOAD_CPU)
-    module = ("--loadmodule", str(arguments.modules.resolve() / "redisbloom.so"))
-    programs = (Program("Redis", str(REDIS), module), Program("Cairn", str(arguments.server.resolve())))
     random = Random(1)
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        servers = [
-            stack.enter_context(Server(program, FIRST_PORT + number, SERVER_CPU, folder / str(number), 1))
-            for number, program in enumerate(programs)
-        ]
+    with beside_module.start(__doc__, "redisbloom.so", FIRST_PORT) as (servers, round_count):
         for server in servers:
             for line in SETUP:
                 ask(server, *line.split())
         print("| CPU time per command | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")
         for name, make in ROWS.items():
             # The first round warms up.
-            loads = (batches([make(random).split() for _ in range(COMMANDS)]) for _ in range(1 + arguments.rounds))
+            loads = (batches([make(random).split() for _ in range(COMMANDS)]) for _ in range(1 + round_count))
             rounds = [[cpu_s(server, load) for server in servers] for load in loads][1:]
             report(name, [1e6 * statistics.median(one) / COMMANDS for one in zip(*rounds, strict=True)], "µs")
         report_errors(servers, random)
