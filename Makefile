@@ -180,7 +180,7 @@ series-oracle: test-build ## Compare with RedisTimeSeries, and move a Redis with
 	@tests/setup.sh modules
 	$(STAGE) 'Time series beside RedisTimeSeries'
 	mkdir -p target
-	tests/modules/series_values.py $(MODULES) --count 25 --seed 1 >target/series-values.txt
+	tests/modules/series_values.py $(MODULES) --count 25 >target/series-values.txt
 	CAIRN_SERIES_VALUES=$(CURDIR)/target/series-values.txt cargo test --locked -p cairn-series --test recorded
 	tests/modules/series_commands.py $(TEST_SERVER) $(MODULES)
 	tests/modules/whole_moves.py $(TEST_SERVER) $(MODULES)

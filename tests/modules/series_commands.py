@@ -2,8 +2,6 @@
 """Compares the replies to commands for time series with those of RedisTimeSeries, in both protocols.
 
     tests/modules/series_commands.py SERVER MODULES [SEED]      MODULES is a folder with redistimeseries.so
-
-The default seed is fixed. With about one seed in ten, Redis loses a sample after TS.DEL; see crates/series/README.md.
 """
 
 import re
@@ -12,7 +10,7 @@ from functools import partial
 from math import isclose, isnan
 from random import Random
 
-from series_values import AGGREGATORS, groups, rule, single
+from series_values import AGGREGATORS, groups, rule, single, until_loss
 from servers import Client, Server, follow, redis_with_series
 
 EDGES = """
@@ -100,9 +98,27 @@ def compare_replica(primary, replica, random):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+def compare_deletes_on_replica(primary, replica, random):
+    """Deletes the newest samples of series with rules. If Redis would get another result, it needs a full sync."""
+    follow(replica, primary)
+    for aggregator in AGGREGATORS:
+        lines = ["FLUSHALL", f"TS.CREATE s RETENTION {random.choice([0, 25])}", "TS.CREATE d", "TS.ADD s 1 1"]
+        lines.append(f"TS.CREATERULE s d AGGREGATION {aggregator} 10")
+        for start in range(10, 400, 40):
+            lines += [f"TS.ADD s {start + time} {time}" for time in sorted(random.sample(range(40), 4))]
+            lines += [f"TS.DEL s {start + random.randrange(20, 40)} +"] * random.randrange(2)
+        for line in lines:
+            primary.client.raw(*line.split())
+        assert primary.client("WAIT", 1, 10_000) == b"1", (lines, replica.log())
+        for key in "sd":
+            expected, found = (it.client.raw("TS.RANGE", key, "-", "+", "LATEST") for it in (primary, replica))
+            assert is_same(expected, found), (lines, key, expected, found)
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
 def main():
     binary, modules, *seed = sys.argv[1:]
-    seed = int(*seed) if seed else 1
+    seed = int(*seed) if seed else Random().randrange(1 << 32)
     random, different = Random(seed), []
     makers = [lambda *_: re.split("; |\n", EDGES.strip())]
     makers += 10 * [*15 * [single], *(partial(rule, aggregator=name) for name in AGGREGATORS), *3 * [groups]]
@@ -112,12 +128,13 @@ def main():
             for make in makers:
                 for client in clients:
                     client("FLUSHALL")
-                lines = (line for line in make(random, redis.client) if not line.startswith("SAVE"))
+                lines = (line for line in until_loss(make(random, redis.client)) if not line.startswith("SAVE"))
                 different += differences(clients, lines)
         assert not different, "\n".join([f"seed {seed}: {len(different)} differences", *different[:30]])
         print(f"ok  {len(makers)} conversations in both protocols", flush=True)
         compare_replica(redis, cairn, random)
         compare_replica(cairn, redis, random)
+        compare_deletes_on_replica(cairn, redis, random)
     print("ok  rules on replicas\n3 passed, 0 failed")
 
 

@@ -8,6 +8,9 @@ The commands avoid the differences from Redis that crates/series/README.md lists
 """
 
 import argparse
+import re
+from contextlib import suppress
+from math import isnan
 from random import Random
 
 from servers import redis_with_series
@@ -55,9 +58,15 @@ def settings(random):
     return f"ENCODING {encoding} CHUNK_SIZE {size} DUPLICATE_POLICY {random.choice(POLICIES)}{ignore}"
 
 
-def query(random, end, aggregators, has_nan=False, most=3):
+def samples_of(client):
+    words = words_of(client.raw("TS.RANGE", "s", "-", "+"))
+    return dict(zip(map(int, words[::2]), map(float, words[1::2]), strict=True))
+
+
+def query(random, end, aggregators, samples=None, most=3):
     """Returns `REV` or nothing, and the arguments of a range. These name at most `most` aggregators."""
-    reverse = random.choice(["", "REV"])
+    reverse, samples = random.choice(["", "REV"]), samples or {0: 0}
+    has_outer_nan = isnan(samples[min(samples)]) or isnan(samples[max(samples)])
     start, stop = sorted(random.randrange(end + 20) for _ in range(2))
     words = [random.choice([0, start]), random.choice([stop, end + 30])]
     if random.random() < 0.15:
@@ -72,15 +81,27 @@ def query(random, end, aggregators, has_nan=False, most=3):
         names = random.sample(aggregators, random.choice([1, 1, most]))
         if random.random() < 0.25 and "twa" in aggregators:
             names[0] = "twa"
-        if "twa" in names and has_nan:
+        if "twa" in names and has_outer_nan:
             names = [name for name in names if not name.startswith("count")]
-        is_aligned = random.random() < 0.4
-        allows_empty = "twa" not in names or not (has_nan or is_aligned or reverse and words[0] or words[1] <= end)
-        words += ["ALIGN", random.randrange(50)] * is_aligned
-        words += ["AGGREGATION", ",".join(names), random.randrange(1 + end // 25, 5 + end // 3)]
+        alignment, duration = (
+            random.randrange(50) * (random.random() < 0.4),
+            random.randrange(1 + end // 25, 5 + end // 3),
+        )
+        begins_in_short_bucket = max(words[0], min(samples)) < alignment % duration
+        allows_empty = "twa" not in names or not (has_outer_nan or begins_in_short_bucket)
+        words += ["ALIGN", alignment] * (alignment > 0)
+        words += ["AGGREGATION", ",".join(names), duration]
         words += ["BUCKETTIMESTAMP", random.choice(["start", "mid", "end"])] * (random.random() < 0.3)
         words += ["EMPTY"] * (random.random() < 0.5 and allows_empty)
     return reverse, [str(word) for word in words]
+
+
+def contradicts_itself(client, arguments):
+    """Returns true if Redis gives other buckets in a reverse range than in the same forward range."""
+    unlimited = re.sub(r"COUNT \d+ ", "", " ".join(arguments)).split()
+    replies = (client.raw(name, "s", *unlimited) for name in ("TS.RANGE", "TS.REVRANGE"))
+    forward, backward = re.findall(rb":(\d+)", reply) for reply in replies
+    return forward != backward[::-1]
 
 
 def newest(client):
@@ -93,8 +114,6 @@ def write(random, client, kinds, has_nan=False, retention=0):
     later = last + random.choice([1, 2, 3, 5, 8, 30])
     earlier = max(0, last - random.choice([0, 1, 2, 3, 5, 8, random.randrange(60)]))
     kind = random.choice(kinds)
-    if kind == "delete" and b"uncompressed" in client.raw("TS.INFO", "s"):
-        kind = "late"
     if kind == "late":
         policy = f" ON_DUPLICATE {random.choice(POLICIES)}" * random.randrange(2)
         return f"ADD s {earlier} {value(random, has_nan)}{policy}"
@@ -107,16 +126,45 @@ def write(random, client, kinds, has_nan=False, retention=0):
     return f"ADD s {later} {value(random, has_nan)}"
 
 
+class LostSample(Exception):
+    """Redis has lost a sample of `s` after a delete. The rest of the conversation would compare nothing useful."""
+
+
+def writes(random, client, count, kinds, has_nan, retention):
+    has_deleted = False
+    for _ in range(count):
+        line, expected = write(random, client, kinds, has_nan, retention), set(samples_of(client))
+        name, _, *words = line.split()
+        # After a delete, Redis can overlook a sample at the timestamp 0.
+        if has_deleted and name == "ADD" and words[0] == "0":
+            line, words[0] = line.replace(" 0 ", " 1 ", 1), "1"
+        yield line
+        found = set(samples_of(client))
+        if name == "DEL":
+            has_deleted, expected = True, expected - set(range(int(words[0]), int(words[1]) + 1))
+        elif name == "ADD" and int(words[0]) <= max(expected, default=0):
+            expected.add(int(words[0]))
+        if any(not retention or time >= max(found, default=0) - retention for time in expected - found) and has_deleted:
+            raise LostSample
+
+
+def until_loss(lines):
+    with suppress(LostSample):
+        yield from lines
+
+
 def single(random, client):
     has_nan, retention = random.random() < 0.4, random.choice([0, 0, 40, 90])
     yield f"CREATE s RETENTION {retention} {settings(random)}"
-    for _ in range(random.choice([2, 20, 45])):
-        yield write(random, client, 8 * ["append"] + 3 * ["late"] + ["increment", "delete"], has_nan, retention)
+    kinds = 8 * ["append"] + 3 * ["late"] + ["increment", "delete"]
+    yield from writes(random, client, random.choice([2, 20, 45]), kinds, has_nan, retention)
     if random.random() < 0.2:
         yield f"ALTER s RETENTION 35 DUPLICATE_POLICY {random.choice(POLICIES)}"
     yield from ("INFO s", "GET s", "SAVE s")
     for _ in range(10):
-        reverse, arguments = query(random, newest(client), AGGREGATORS, has_nan)
+        reverse, arguments = query(random, newest(client), AGGREGATORS, samples_of(client))
+        if "EMPTY" in arguments and "twa" in "".join(arguments) and contradicts_itself(client, arguments):
+            arguments.remove("EMPTY")
         yield f"{reverse}RANGE s {' '.join(arguments)}"
 
 
@@ -129,9 +177,10 @@ def rule(random, client, aggregator):
     yield from (f"CREATE s RETENTION {retention} {settings(random)}", "CREATE d CHUNK_SIZE 48")
     buckets = f"{random.randrange(4, 25)} {random.choice([0, random.randrange(40)])}"
     yield f"CREATERULE s d AGGREGATION {aggregator} {buckets}"
-    for _ in range(2):
-        yield from (write(random, client, kinds, has_nan, retention) for _ in range(12))
-        yield from ("RANGE d 0 9999", "SAVE s")
+    for number, line in enumerate(writes(random, client, 24, kinds, has_nan, retention)):
+        yield from ("RANGE d 0 9999", "SAVE s") * (number == 12)
+        yield line
+    yield from ("RANGE d 0 9999", "SAVE s")
     if has_nan:
         yield f"ADD s {newest(client) + 1} 1"
     yield from ("GET d LATEST", "SAVE d")
@@ -193,7 +242,7 @@ def main():
         for make in arguments.count * [*15 * [single], *rules, *3 * [groups, texts]]:
             redis.client("FLUSHALL")
             print("FLUSHALL => OK")
-            for line in make(random, redis.client):
+            for line in until_loss(make(random, redis.client)):
                 print(line, "=>", *reply_to(redis, *line.split()))
 
 
