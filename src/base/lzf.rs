@@ -16,7 +16,8 @@
 use std::cell::RefCell;
 
 const LITERALS_MAX: usize = 32;
-const DISTANCE_MAX: usize = 1 << 13;
+/// A repetition reaches at most this many bytes back.
+pub const DISTANCE_MAX: usize = 1 << 13;
 /// Shortest repetition that saves space.
 const COPY_BYTES_MIN: usize = 3;
 const COPY_BYTES_MAX: usize = 255 + 9;

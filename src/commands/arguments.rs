@@ -12,6 +12,11 @@ pub fn is_word(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
+/// Returns the error for a wrong number of arguments, for a command without subcommands.
+pub fn wrong_arity(args: &[&[u8]]) -> ReplyError {
+    ReplyError::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())
+}
+
 /// Parses a 64-bit integer.
 pub fn parse_integer(text: &[u8]) -> Result<i64, ReplyError> {
     parse_i64(text).ok_or(ReplyError::NotAnInteger)

@@ -22,6 +22,9 @@ mod table;
 mod vector_set;
 mod zset;
 
+/// Limit for the reply to a query of an index or of time series.
+const REPLY_BYTES_MAX: usize = 1 << 30;
+
 /// Registers the command table with [`crate::execution`]. Every program must call this first.
 pub fn install() {
     crate::execution::registry::install(table::GROUPS);

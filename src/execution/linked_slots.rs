@@ -11,9 +11,8 @@
 //! In a cluster, a link to another slot has no effect.
 
 use super::context::{CommandResult, Cx};
-use super::keys;
 use super::registry::Command;
-use super::required_slots::{RequiredSlots, has_missed_slot};
+use super::required_slots::{RequiredSlots, has_missed_slot, slots_with_serial_lock};
 use super::spec::{CommandGroup, FOLLOWS_LINKS};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -50,9 +49,7 @@ pub(super) fn for_request(
     if engine.cluster.is_enabled() {
         None
     } else if cannot_run_again(session) {
-        let mut slots = Default::default();
-        keys::add_slots(command, args, &mut slots);
-        Some(RequiredSlots::Serial(slots))
+        Some(slots_with_serial_lock(command, args))
     } else {
         has_missed_slot(session).then_some(RequiredSlots::All)
     }

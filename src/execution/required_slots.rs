@@ -103,7 +103,7 @@ fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]])
     }
 }
 
-fn slots_with_serial_lock(command: &Command, args: &[&[u8]]) -> RequiredSlots {
+pub(super) fn slots_with_serial_lock(command: &Command, args: &[&[u8]]) -> RequiredSlots {
     let mut slots = SmallVec::new();
     keys::add_slots(command, args, &mut slots);
     RequiredSlots::Serial(slots)

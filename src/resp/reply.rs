@@ -246,6 +246,14 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
+    /// Writes the pairs of a map whose values are integers.
+    pub fn named_counts(&mut self, counts: &[(&str, u64)]) {
+        for (name, count) in counts {
+            self.simple(name);
+            self.unsigned(*count);
+        }
+    }
+
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         let needed = bytes.len() + 32;

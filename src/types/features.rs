@@ -21,7 +21,7 @@ pub enum Feature {
     IndexVersions,
     DeepJson,
     VectorSets,
-    /// Writes for the values of modules that Redis cannot run, such as COPY.
+    /// Writes for the values of modules that Redis cannot repeat, such as COPY.
     OwnWrites,
     Sketches,
     TimeSeries,
@@ -152,7 +152,7 @@ impl Feature {
             Feature::IndexVersions => "the versions of indexes in a cluster",
             Feature::DeepJson => "JSON documents with more than 127 levels",
             Feature::VectorSets => "vector sets",
-            Feature::OwnWrites => "copies of the values of modules",
+            Feature::OwnWrites => "writes to the values of modules that Redis cannot repeat",
             Feature::Sketches => "filters or sketches",
             Feature::TimeSeries => "time series",
         }

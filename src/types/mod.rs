@@ -5,6 +5,7 @@
 
 mod array;
 pub mod digest;
+mod encoded_parts;
 pub mod features;
 mod hash;
 pub mod json;

@@ -82,7 +82,8 @@ impl<'a> Rebuild<'a> {
         self.emit(&[b"RESTORE", self.key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
     }
 
-    fn finish(&mut self) {
+    /// Emits the unfinished command, and the command for the expiry.
+    pub fn finish(&mut self) {
         self.flush();
         if let Some(expiry_ms) = self.expiry_ms {
             self.emit(&[b"PEXPIREAT", self.key, DecimalText::new(expiry_ms as i64).as_bytes()]);

@@ -8,13 +8,13 @@ use super::features::Feature;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
 use super::rdb::format::RdbDialect;
-use super::rdb::module_data::{self, tag};
+use super::rdb::module_data;
 use super::rdb::module_fields::FieldReader;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
 use super::rebuild::Rebuild;
 use super::redis_digest::RedisDigest;
-use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind, encoded_parts};
 use crate::base::digest::Digest;
 use crate::base::memory::Gauge;
 use crate::store::EntryRef;
@@ -95,11 +95,8 @@ impl ValueKind for SeriesKind {
         module_data::VALUE
     }
 
-    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, ()>)) {
-        let mut parts = Parts::new(entry, form);
-        visit(Part::Start(&(), 0));
-        while parts.read_next(&mut |item| visit(Part::Item(&(), item))) {}
-        visit(Part::End(&()));
+    fn for_each_part(entry: EntryRef<'_>, form: Form, visit: impl FnMut(Part<'_, ()>)) {
+        encoded_parts::for_each_part(Parts::new(entry, form), visit);
     }
 
     fn begin_reading(entry: EntryRef<'_>, form: Form) -> ((), UnreadItems) {
@@ -107,22 +104,11 @@ impl ValueKind for SeriesKind {
     }
 
     fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, ()>) -> io::Result<()> {
-        match part {
-            Part::Start(..) => encoder.write_length(const { type_id(RDB_VERSION) }),
-            Part::Item((), Item::Bytes(bytes)) => encoder.out.write_all(bytes),
-            Part::End(()) => encoder.write_length(tag::END),
-            Part::Whole(_) | Part::Item(..) => unreachable!("RDB data has only encoded items"),
-        }
+        encoded_parts::write_rdb(encoder, const { type_id(RDB_VERSION) }, part)
     }
 
     fn rebuild(part: Part<'_, ()>, out: &mut Rebuild<'_>) {
-        match part {
-            Part::Item((), Item::Command(name, arguments)) => {
-                out.emit(&[&[name.as_bytes(), out.key], arguments].concat())
-            }
-            Part::Start(..) | Part::End(()) => {}
-            Part::Whole(_) | Part::Item(..) => unreachable!("the items are commands"),
-        }
+        encoded_parts::rebuild(part, out);
     }
 }
 

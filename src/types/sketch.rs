@@ -1,9 +1,10 @@
 //! Filters and the other sketches. The crate `cairn-sketch` has their forms in memory and in RDB data.
 
 use std::io::{self, Read, Write};
+use std::iter::successors;
 use std::marker::PhantomData;
 
-use cairn_sketch::{Bloom, Cells, CountMin, Cuckoo, Error, Field, Reader, Sketch, Source, TDigest, TopK};
+use cairn_sketch::{Bloom, Cells, Chunks, CountMin, Cuckoo, Error, Field, Reader, Sketch, Source, TDigest, TopK};
 
 use super::features::Feature;
 use super::rdb::checksum_reader::ChecksumReader;
@@ -13,18 +14,20 @@ use super::rdb::module_data::{self, tag};
 use super::rdb::module_fields::FieldReader;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
-use super::rebuild::Rebuild;
+use super::rebuild::{Rebuild, emit_restore};
 use super::redis_digest::RedisDigest;
-use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind, encoded_parts};
 use crate::base::digest::Digest;
 use crate::base::memory::Gauge;
 use crate::base::number::DecimalText;
-use crate::store::EntryRef;
 use crate::store::sketch::{TypedSketch, sketch_of, sketch_value};
 use crate::store::value_reader::{Item, Snapshot, UnreadItems};
+use crate::store::{EntryRef, ValueType};
 
 /// The command that creates a sketch from its head, or fills a part of it. Only Cairn has it.
 pub const LOAD_COMMAND: &str = "SKETCH._LOAD";
+/// A larger filter goes to Redis in chunks.
+const RESTORED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct SketchKind<S>(PhantomData<S>);
 pub(super) type BloomKind = SketchKind<Bloom>;
@@ -92,11 +95,8 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
         module_data::VALUE
     }
 
-    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, ()>)) {
-        let mut parts = Parts::new(sketch_of::<S>(entry), form);
-        visit(Part::Start(&(), 0));
-        while parts.read_next(&mut |item| visit(Part::Item(&(), item))) {}
-        visit(Part::End(&()));
+    fn for_each_part(entry: EntryRef<'_>, form: Form, visit: impl FnMut(Part<'_, ()>)) {
+        encoded_parts::for_each_part(Parts::new(sketch_of::<S>(entry), form), visit);
     }
 
     fn begin_reading(entry: EntryRef<'_>, form: Form) -> ((), UnreadItems) {
@@ -104,24 +104,35 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
     }
 
     fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, ()>) -> io::Result<()> {
-        match part {
-            Part::Start(..) => encoder.write_length(const { type_id::<S>() }),
-            Part::Item((), Item::Bytes(bytes)) => encoder.out.write_all(bytes),
-            Part::End(()) => encoder.write_length(tag::END),
-            Part::Whole(_) | Part::Item(..) => unreachable!("RDB data has only encoded items"),
-        }
+        encoded_parts::write_rdb(encoder, const { type_id::<S>() }, part)
     }
 
     /// RESTORE would lose the buffer of a t-digest, and would store each zero.
     fn rebuild(part: Part<'_, ()>, out: &mut Rebuild<'_>) {
-        match part {
-            Part::Item((), Item::Command(name, arguments)) => {
-                out.emit(&[&[name.as_bytes(), out.key], arguments].concat())
-            }
-            Part::Start(..) | Part::End(()) => {}
-            Part::Whole(_) | Part::Item(..) => unreachable!("the items are commands"),
-        }
+        encoded_parts::rebuild(part, out);
     }
+}
+
+/// Emits commands of Redis that rebuild a sketch. Only filters have a command for parts, so other sketches get RESTORE.
+pub fn emit_for_redis(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[u8]])) {
+    match entry.value_type() {
+        ValueType::Bloom => emit_chunks::<Bloom>(b"BF.LOADCHUNK", entry, key, &mut emit),
+        ValueType::Cuckoo => emit_chunks::<Cuckoo>(b"CF.LOADCHUNK", entry, key, &mut emit),
+        _ => emit_restore(entry, key, emit),
+    }
+}
+
+fn emit_chunks<F: TypedSketch + Chunks>(name: &[u8], entry: EntryRef<'_>, key: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
+    let filter = sketch_of::<F>(entry);
+    if filter.memory_bytes() <= RESTORED_BYTES_MAX {
+        return emit_restore(entry, key, emit);
+    }
+    let mut out = Rebuild::new(key, entry.expiry_ms(), emit);
+    out.emit(&[b"DEL", key]);
+    for (iterator, chunk) in successors(filter.chunk_after(0), |(iterator, _)| filter.chunk_after(*iterator)) {
+        out.emit(&[name, key, DecimalText::new(iterator as i64).as_bytes(), &chunk]);
+    }
+    out.finish();
 }
 
 impl<R: Read> Source for FieldReader<'_, R> {
@@ -138,10 +149,9 @@ impl<R: Read> Source for FieldReader<'_, R> {
     }
 
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
-        Some(self.text()?)
-            .filter(|text| text.len() == byte_count)
-            .map(|text| Cells::from_bytes(&text))
-            .ok_or(Error::Invalid)
+        let mut cells = Cells::zeroed(0);
+        self.visit_next_text(byte_count as u64, |piece| cells.append(piece, byte_count)).ok_or(Error::Invalid)?;
+        Ok(cells)
     }
 }
 

@@ -12,7 +12,15 @@ import shutil
 import sys
 from functools import partial
 
-from servers import Client, Server, export_file, follow, redis_stack_with_search, redis_with_search, wait_until
+from servers import (
+    Client,
+    Server,
+    export_file,
+    follow,
+    redis_stack_with_search,
+    redis_with_search,
+    wait_until,
+)
 
 DATA = """
 FT.CREATE gone SCHEMA a TEXT
@@ -134,19 +142,32 @@ def replies(server):
     """Returns the reply to each query in both protocols, and the definitions as FT.INFO shows them."""
     found = {}
     for name in "hjmovwz":
-        wait_until("the index is complete", lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name))
+        wait_until(
+            "the index is complete",
+            lambda name=name: b"+indexing\r\n:0" in server.client.raw("FT.INFO", name),
+        )
     for protocol in (2, 3):
         client = Client(server.port, protocol)
         for query in QUERIES.strip().splitlines():
             found[protocol, query] = client.raw("FT.SEARCH", *shlex.split(query))
         for pipeline in PIPELINES.strip().splitlines():
-            found[protocol, pipeline] = client.raw("FT.AGGREGATE", *shlex.split(pipeline))
+            found[protocol, pipeline] = client.raw(
+                "FT.AGGREGATE", *shlex.split(pipeline)
+            )
         for prefix in ("", "hel", "HELLO", "är", "hal FUZZY"):
-            words = ("FT.SUGGET", "words", *prefix.split(" "), "WITHSCORES", "WITHPAYLOADS")
+            words = (
+                "FT.SUGGET",
+                "words",
+                *prefix.split(" "),
+                "WITHSCORES",
+                "WITHPAYLOADS",
+            )
             found[protocol, words] = client.raw(*words)
         for name in "hjov":
             info = client.raw("FT.INFO", name)
-            found[protocol, name] = info[info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)]
+            found[protocol, name] = info[
+                info.index(b"\n") : info.index(b"\r\n", info.index(b"+num_docs") + 11)
+            ]
     for command in (("FT.SYNDUMP", "h"), ("FT.DICTDUMP", "extra")):
         found[command] = sorted(server.client.raw(*command).split())
     found["list"] = sorted(server.client.raw("FT._LIST").split())
@@ -155,7 +176,11 @@ def replies(server):
 
 def assert_same(what, expected, server):
     found = replies(server)
-    different = [f"{key}\n  {expected[key]}\n  {found[key]}" for key in expected if found[key] != expected[key]]
+    different = [
+        f"{key}\n  {expected[key]}\n  {found[key]}"
+        for key in expected
+        if found[key] != expected[key]
+    ]
     assert not different, "\n".join([what, *different])
     assert "CRITICAL" not in server.log(), server.log()
     print(f"ok  {what}", flush=True)
@@ -166,9 +191,17 @@ def hybrid_replies(start):
     with start() as server:
         fill(server.client)
         searches = [f"red {options}" for options in HYBRIDS.strip().splitlines()]
-        searches += [f"'{text}' YIELD_SCORE_AS text VSIM @g $v" for text in ("red @c:{a}", "red ~@c:{a}")]
+        searches += [
+            f"'{text}' YIELD_SCORE_AS text VSIM @g $v"
+            for text in ("red @c:{a}", "red ~@c:{a}")
+        ]
         lines = [f"v SEARCH {search} PARAMS 2 v '\x01A\x01A'" for search in searches]
-        found = [server.client.raw("FT.HYBRID", *shlex.split(line)).partition(b"+execution_time")[0] for line in lines]
+        found = [
+            server.client.raw("FT.HYBRID", *shlex.split(line)).partition(
+                b"+execution_time"
+            )[0]
+            for line in lines
+        ]
         return [[sorted(row.split()) for row in reply.split(b"\n*")] for reply in found]
 
 
@@ -187,7 +220,9 @@ def replies_after_fill(start):
 
 def load_append_only_files(what, expected, source, start_target):
     files = source.folder / "appendonlydir"
-    with start_target(prepare=lambda folder: shutil.copytree(files, folder / files.name)) as target:
+    with start_target(
+        prepare=lambda folder: shutil.copytree(files, folder / files.name)
+    ) as target:
         assert_same(what, expected, target)
 
 
@@ -202,15 +237,24 @@ def move(what, start_source, start_target, expected=None):
         follow(late, source)
         assert_same(f"{what}: full sync", expected, late)
         source.client("SAVE")
-        with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
+        with start_target(
+            prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)
+        ) as target:
             assert_same(f"{what}: snapshot", expected, target)
         if (source.folder / "appendonlydir").exists():
-            load_append_only_files(f"{what}: append-only files", expected, source, start_target)
+            load_append_only_files(
+                f"{what}: append-only files", expected, source, start_target
+            )
             source.client("BGREWRITEAOF")
             for field in ("aof_rewrite_scheduled", "aof_rewrite_in_progress"):
-                wait_until("the files are rewritten", lambda field=field: source.client.info(field) == "0")
+                wait_until(
+                    "the files are rewritten",
+                    lambda field=field: source.client.info(field) == "0",
+                )
             assert source.client.info("aof_last_bgrewrite_status") == "ok"
-            load_append_only_files(f"{what}: rewritten append-only files", expected, source, start_target)
+            load_append_only_files(
+                f"{what}: rewritten append-only files", expected, source, start_target
+            )
         # Redis drops its indexes here, and Cairn keeps them. Each replica must do the same as its primary.
         if "Cairn to" in what:
             flush_other_database(source)
@@ -220,7 +264,10 @@ def move(what, start_source, start_target, expected=None):
         for name in "hovwz":
             source.client("FT.DROPINDEX", name, "DD")
         assert source.client("WAIT", 2, 0) == b"2"
-        assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (b"3", b"*1\r\n+j\r\n")
+        assert (early.client("DBSIZE"), early.client.raw("FT._LIST")) == (
+            b"3",
+            b"*1\r\n+j\r\n",
+        )
         flush_other_database(source)
         assert early.client.raw("FT._LIST") == source.client.raw("FT._LIST")
 
@@ -230,19 +277,38 @@ def export(binary, name, start_target, expected):
         fill(cairn.client)
         cairn.process.terminate()
         cairn.process.wait()
-        with start_target(prepare=partial(export_file, binary, cairn.folder, name)) as target:
+        with start_target(
+            prepare=partial(export_file, binary, cairn.folder, name)
+        ) as target:
             assert_same(f"cairn export for {name}", expected, target)
 
 
 def move_epsilon(start_source, start_target):
     """This option needs a newer version of the stored definition."""
     with start_source() as source:
-        source.client(*"FT.CREATE v SCHEMA g VECTOR HNSW 8 TYPE INT8 DIM 2 DISTANCE_METRIC L2 EPSILON 0.5".split())
+        source.client(
+            *"FT.CREATE v SCHEMA g VECTOR HNSW 8 TYPE INT8 DIM 2 DISTANCE_METRIC L2 EPSILON 0.5".split()
+        )
         source.client("HSET", "k", "g", "ab")
         source.client("SAVE")
-        with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
-            query = ("FT.SEARCH", "v", "@g:[VECTOR_RANGE 1 $v]", "PARAMS", 2, "v", "ac", "NOCONTENT", "DIALECT", 2)
-            wait_until("the key is found", lambda: b"$1\r\nk\r\n" in target.client.raw(*query))
+        with start_target(
+            prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)
+        ) as target:
+            query = (
+                "FT.SEARCH",
+                "v",
+                "@g:[VECTOR_RANGE 1 $v]",
+                "PARAMS",
+                2,
+                "v",
+                "ac",
+                "NOCONTENT",
+                "DIALECT",
+                2,
+            )
+            wait_until(
+                "the key is found", lambda: b"$1\r\nk\r\n" in target.client.raw(*query)
+            )
 
 
 def main():
@@ -256,7 +322,9 @@ def main():
     for protocol in (2, 3):
         del stack_replies[protocol, "m 'hello dogs' SCORER TFIDF ADDSCORES SORTBY 1 @n"]
 
-    for expected, found in zip(hybrid_replies(redis), hybrid_replies(cairn), strict=True):
+    for expected, found in zip(
+        hybrid_replies(redis), hybrid_replies(cairn), strict=True
+    ):
         assert found == expected, (expected, found)
     move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis)
@@ -265,7 +333,12 @@ def main():
     move_epsilon(redis, cairn)
     # Redis Stack has another default scorer, other counts in FT.AGGREGATE, and fewer fields in FT.INFO.
     # So each target must reply like a server of its own kind that got the commands from a client.
-    move("Redis Stack to Cairn", partial(stack, "--appendonly", "yes"), cairn, cairn_replies)
+    move(
+        "Redis Stack to Cairn",
+        partial(stack, "--appendonly", "yes"),
+        cairn,
+        cairn_replies,
+    )
     move("Cairn to Redis Stack", cairn, stack, stack_replies)
     export(binary, "redis-stack", stack, stack_replies)
     print("9 passed, 0 failed")

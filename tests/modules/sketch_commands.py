@@ -6,9 +6,11 @@
 
 import re
 import shutil
+import subprocess
 import sys
 from functools import partial
 from math import isclose
+from pathlib import Path
 from random import Random
 
 from servers import Client, Server, export_file, follow, redis_with_sketches
@@ -102,7 +104,7 @@ def random_commands(random):
                 (writes if WRITES.fullmatch(name) else queries).append([name, f"k{number}", *rest])
     items = [f"i{number}" for number in range(20_000)]
     for family in ("BF", "CF"):
-        writes.append([f"{family}.INSERT", family, "CAPACITY", 300_000, "ITEMS", *items[::2]])
+        writes.append([f"{family}.INSERT", family, "CAPACITY", 3_000_000, "ITEMS", *items[::2]])
         queries.append([f"{family}.MEXISTS", family, *items])
     return writes, queries
 
@@ -157,6 +159,13 @@ def move(what, start_source, start_target, export=None):
         with start_target(prepare=lambda folder: shutil.copy(source.folder / "dump.rdb", folder)) as target:
             check("snapshot", target)
         if export:
+            tool, backup = Path(source.process.args[0]).with_name("cairn"), source.folder / "backup"
+            empty.client("CONFIG", "RESETSTAT")
+            empty.client("CONFIG", "SET", "proto-max-bulk-len", "2mb")
+            for words, server in ((["backup"], source), (["restore", "--replace"], empty)):
+                subprocess.run([tool, *words, backup, "--server", f"127.0.0.1:{server.port}"], check=True)
+            assert b"cmdstat_cf.loadchunk" in empty.client("INFO", "commandstats").lower()
+            check("cairn restore", empty)
             source.process.terminate()
             source.process.wait()
             with start_target(prepare=partial(export, source.folder, "redis8")) as target:

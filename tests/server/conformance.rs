@@ -3,6 +3,7 @@
 #[path = "../../src/types/testing.rs"]
 mod rows;
 
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -73,10 +74,26 @@ fn wait_for_job(server: &Server, field: &str) {
     wait_until(field, || server.client().info("persistence", field) == "0");
 }
 
-fn assert_in_sync(primary: &Server, replica: &Server) {
+pub fn assert_in_sync(primary: &Server, replica: &Server) {
     wait_for_link(&mut replica.client());
     wait_until_in_sync(&mut primary.client(), &mut replica.client());
     assert_eq!(digest(primary), digest(replica), "{}", replica.log());
+}
+
+/// Checks a conversation with the keys of `NAME-redis-8.8.rdb`, and with those of the log `NAME-v1`. Returns the server
+/// of the log, with its directory.
+pub fn check_fixtures(name: &str, conversation: &str) -> (Server, Directory) {
+    let (snapshot, directory) = (DataDirectory::new(), Directory::new());
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    fs::copy(fixtures.join(format!("{name}-redis-8.8.rdb")), snapshot.path("dump.rdb")).unwrap();
+    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
+    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+    for file in fs::read_dir(fixtures.join(format!("{name}-v1"))).unwrap().map(|entry| entry.unwrap()) {
+        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+    }
+    let server = directory.serve("data", &[]);
+    check(&mut server.client(), conversation);
+    (server, directory)
 }
 
 #[test]

@@ -1,12 +1,11 @@
 //! Time series in a running server. `conformance.rs` covers their storage, and `tests/modules/series_commands.py`
 //! compares them with RedisTimeSeries.
 
-use std::path::Path;
-use std::{fs, thread};
+use std::thread;
 
 use crate::atomic_moves::{move_slots, send_all};
+use crate::conformance::{assert_in_sync, check_fixtures};
 use crate::discarded_writes::{OPTIONS, follow};
-use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{
     Client, DataDirectory, Protocol, Random, Reply, Server, check, run_on_owner, seed_from_environment, start_cluster,
 };
@@ -17,12 +16,6 @@ const LINKED: &str = "TS.CREATE raw\nTS.CREATE sums\nTS.CREATERULE raw sums AGGR
 
 fn digest(server: &Server) -> Reply {
     server.client().run("DEBUG DIGEST")
-}
-
-fn assert_in_sync(primary: &Server, replica: &Server) {
-    wait_for_link(&mut replica.client());
-    wait_until_in_sync(&mut primary.client(), &mut replica.client());
-    assert_eq!(digest(primary), digest(replica), "{}", replica.log());
 }
 
 #[test]
@@ -94,7 +87,7 @@ fn a_long_range_is_whole() {
 fn random_arguments_do_no_harm() {
     let words = "a a a b - + * 0 1 7 48 9223372036854775807 -1 nan l l=1 l!= l=(1,2) avg twa,last sum LABELS RETENTION \
         IGNORE ENCODING CHUNK_SIZE ON_DUPLICATE TIMESTAMP AGGREGATION ALIGN EMPTY BUCKETTIMESTAMP COUNT LATEST FILTER \
-        FILTER_BY_TS FILTER_BY_VALUE WITHLABELS SELECTED_LABELS GROUPBY REDUCE DEBUG ADD RULE SOURCE UPSERT REMOVE HEAD";
+        FILTER_BY_TS FILTER_BY_VALUE WITHLABELS SELECTED_LABELS GROUPBY REDUCE DEBUG ADD RULE SOURCE UPSERT REMOVE RESUME HEAD";
     let starts = "ADD a 5 1,ADD b,MADD a,INCRBY a 1,DEL a,ALTER a,CREATE c,CREATERULE a b,GET b,INFO a,RANGE a - +,\
         REVRANGE b 1 99,MRANGE - +,MRANGE - + FILTER l=1,MREVRANGE 0 9,MGET,QUERYINDEX,_EDIT a,_LOAD b";
     let (words, starts): (Vec<_>, Vec<_>) = (words.split(' ').collect(), starts.split(',').collect());
@@ -150,17 +143,39 @@ fn a_link_counts_while_both_keys_name_each_other() {
 #[test]
 fn a_delete_keeps_the_buckets_of_expired_samples() {
     let conversation = r#"
+        TS.CREATE means
+        TS.CREATERULE raw means AGGREGATION avg 10
         TS.ALTER raw RETENTION 50
         TS.MADD raw 1 1 raw 11 2 raw 1000 4
         TS.DEL raw 1000 1000                => :1
-        TS.RANGE sums - +                   => [[:0 +1] [:10 +2]]
-        TS.MADD raw 21 1 sums 40 7 raw 60 1
+        TS.DEL raw 1000 1000                => :0
+        TS.RANGE sums - + LATEST            => [[:0 +1] [:10 +2]]
+        TS.MADD raw 12 4 raw 18 8 raw 66 16
+        TS.DEL raw 60 +                     => :1
+        TS.DEL raw 60 +                     => :0
+        TS.RANGE raw - +                    => [[:18 +8]]
+        TS.MADD raw 19 16 raw 21 1
+        TS.RANGE sums - +                   => [[:0 +1] [:10 +30]]
+        TS.RANGE means - +                  => [[:0 +1] [:10 +16]]
+        TS.MADD sums 40 7 raw 60 1
         TS.DEL raw 60 60                    => :1
         TS.RANGE sums 20 +                  => [[:40 +7]]
+        TS.MADD raw 23 5 raw 73 1
+        TS.DEL raw 73 73                    => :1
+        TS.ADD raw 500 1
+        TS.DEL raw 500 500                  => :1
+        TS.RANGE means 20 +                 => [[:20 +3]]
         TS._EDIT raw UPSERT 55 aaaaaaaa     => +OK
         TS.ADD raw 22 2                     => :22
     "#;
-    check(&mut Server::start().client(), &format!("{LINKED}{conversation}"));
+    let directory = DataDirectory::new();
+    let (primary, replica) = (Server::start_on(&directory, OPTIONS), Server::start_with(OPTIONS));
+    follow(&replica, &primary);
+    check(&mut primary.client(), LINKED);
+    assert_in_sync(&primary, &replica);
+    check(&mut primary.client(), conversation);
+    assert_in_sync(&primary, &replica);
+    assert_eq!(digest(&primary.kill_and_restart(&directory, OPTIONS)), digest(&replica));
 }
 
 /// Writes to all sources, alone, in transactions and in scripts. So the writers need each other's slots.
@@ -329,13 +344,5 @@ fn stored_series_are_read() {
         TS.ADD raw 3000 0
         TS.RANGE highs - +                            => [[:0 +499.5] [:1000 +999.5] [:2000 +250]]
     "#;
-    let (snapshot, directory) = (DataDirectory::new(), Directory::new());
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-    fs::copy(fixtures.join("series-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
-    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixtures.join("series-v1")).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
-    check(&mut directory.serve("data", &[]).client(), conversation);
+    check_fixtures("series", conversation);
 }

@@ -1,13 +1,10 @@
 //! Filters and the other sketches in a running server. `conformance.rs` covers their storage, and
 //! `tests/modules/sketch_commands.py` compares them with RedisBloom.
 
-use std::fs;
-use std::path::Path;
-
+use crate::conformance::check_fixtures;
 use crate::discarded_writes::{OPTIONS, follow};
 use crate::replication::wait_until_in_sync;
 use crate::support::{DataDirectory, Server, check, start_cluster};
-use crate::tool::Directory;
 
 #[test]
 fn each_family_answers_its_questions() {
@@ -78,6 +75,7 @@ fn the_dump_of_a_sparse_filter_is_short() {
     assert!(payload.bytes().len() < 100_000, "{} bytes", payload.bytes().len());
     client.command(&[&b"RESTORE"[..], b"copy", b"0", payload.bytes()]);
     check(&mut client, "BF.MEXISTS copy item other => [:1 :0]");
+    assert!(client.command(&["DUMP", "copy"]) == payload);
 }
 
 /// The replica and the restarted server have the default settings, and no memory limit.
@@ -150,13 +148,5 @@ fn stored_sketches_are_read() {
         TOPK.LIST top WITHCOUNT           => ["a" :5 "later" :4]
         TDIGEST.QUANTILE digest 0 0.5 1   => ["1" "3" "9"]
     "#;
-    let (snapshot, directory) = (DataDirectory::new(), Directory::new());
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-    fs::copy(fixtures.join("sketches-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
-    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixtures.join("sketches-v1")).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
-    check(&mut directory.serve("data", &[]).client(), conversation);
+    check_fixtures("sketches", conversation);
 }

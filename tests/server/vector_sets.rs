@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 use crate::atomic_moves::{move_slots, send_all};
+use crate::conformance::check_fixtures;
 use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{
     Client, DataDirectory, Program, Random, Reply, Server, check, seed_from_environment, start_cluster, wait_until,
@@ -40,6 +40,10 @@ fn graph(client: &mut Client, key: &str) -> Vec<(String, Vec<BTreeSet<String>>)>
     assert!(!all.is_empty());
     all.iter().for_each(|name| client.send_line(&format!("VLINKS {key} {name}")));
     all.into_iter().map(|name| (name, client.reply().items().iter().map(names).collect())).collect()
+}
+
+fn highest_id(server: &Server) -> i64 {
+    server.client().run("VINFO v").field("hnsw-max-node-uid").integer()
 }
 
 fn assert_recall(client: &mut Client, key: &str, random: &mut Random) {
@@ -78,23 +82,14 @@ fn stored_sets_are_read() {
         VADD bits REDUCE 2 VALUES 3 -1 -2 -3 b BIN => :1
         VSIM bits VALUES 3 1 -2 3 WITHSCORES  => ["a" "1" "b" "0"]
     "#;
-    let (snapshot, directory) = (DataDirectory::new(), Directory::new());
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-    fs::copy(fixtures.join("vector-sets-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
-    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixtures.join("vector-sets-v1")).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
-    let server = directory.serve("data", &[]);
-    check(&mut server.client(), conversation);
+    let (server, _directory) = check_fixtures("vector-sets", conversation);
     assert_eq!(graph(&mut server.client(), "large")[4].1[0], BTreeSet::from(["e3".into(), "e5".into()]));
 }
 
 #[test]
 fn restarts_compactions_and_replicas_keep_the_graph_that_several_clients_have_built() {
     let (directory, mut random) = (DataDirectory::new(), new_random());
-    let mut server = Server::start_on(&directory, OPTIONS);
+    let (mut server, mut additions) = (Server::start_on(&directory, OPTIONS), 0);
     for step in ["PING", "BGREWRITEAOF", "DEBUG RELOAD", "RENAME v other\nRENAME other v"] {
         check(&mut server.client(), step);
         std::thread::scope(|scope| {
@@ -110,14 +105,19 @@ fn restarts_compactions_and_replicas_keep_the_graph_that_several_clients_have_bu
                 });
             }
         });
+        check(&mut server.client(), &vec![add("v", 0, &mut random); 2].join("\n"));
         let expected = graph(&mut server.client(), "v");
+        assert!(highest_id(&server) > additions + 600, "after {step}");
+        additions = highest_id(&server);
         server = server.kill_and_restart(&directory, OPTIONS);
         assert!(graph(&mut server.client(), "v") == expected, "after {step}");
+        assert_eq!(highest_id(&server), additions, "after {step}");
     }
     assert_recall(&mut server.client(), "v", &mut random);
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
     wait_for_link(&mut replica.client());
     assert!(graph(&mut replica.client(), "v") == graph(&mut server.client(), "v"));
+    assert_eq!(highest_id(&replica), additions);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn move_sets(from: Program, to: Program) {
     assert_eq!(loaded.client().command(&[b"RESTORE", &b"restored"[..], b"0", payload.bytes()]), Reply::ok());
     assert_recall(&mut loaded.client(), "restored", &mut random);
     for copy in [&replica, &loaded] {
-        assert_eq!(values(copy), values(&source));
+        assert_eq!((values(copy), highest_id(copy)), (values(&source), highest_id(&source)));
         assert_recall(&mut copy.client(), "v", &mut random);
     }
     if to == Program::Redis8 {

@@ -163,6 +163,32 @@ impl Series {
         Ok(deleted)
     }
 
+    /// Returns the newest bucket of a destination that a delete from `from` on leaves as it is.
+    pub fn bucket_before(&self, rule: &Rule, from: u64) -> Option<Sample> {
+        let is_bucket = |sample: &Sample| rule.buckets.around(sample.timestamp).start == sample.timestamp;
+        Finder::new(&self.samples).before(rule.buckets.around(from).start).filter(is_bucket)
+    }
+
+    /// Returns true if a rule would lose a part of a bucket after a delete of the newest samples. `finished` is the
+    /// [`Series::bucket_before`] of its destination, from before the delete.
+    pub fn must_resume(&self, rule: &Rule, finished: Sample) -> bool {
+        let bucket = rule.buckets.around(finished.timestamp);
+        let is_inside = |sample: Option<Sample>| sample.is_none_or(|sample| bucket.contains(&sample.timestamp));
+        // With a sample in an earlier bucket, no sample of this bucket has expired.
+        self.settings.retention_ms > 0
+            && is_inside(self.newest())
+            && is_inside(self.oldest())
+            && rule.latest() != Some(finished)
+    }
+
+    /// Lets a rule go on from a bucket of its destination. Fails unless [`Series::must_resume`] is true.
+    pub fn resume(&mut self, destination: &[u8], finished: Sample) -> Result<Change, Error> {
+        check(finished.timestamp <= TIMESTAMP_MAX)?;
+        let is_wanted = |rule: &Rule| rule.destination() == destination && self.must_resume(rule, finished);
+        let index = self.rules.iter().position(is_wanted).ok_or(Error::Invalid)?;
+        Ok(self.rules[index].resume(finished))
+    }
+
     /// Applies the edit of a rule to its destination. It uses no rule, no IGNORE and no duplicate policy.
     /// It drops a sample that is older than the retention. It fails only if a timestamp is too high.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Error> {

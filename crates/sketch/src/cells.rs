@@ -20,8 +20,17 @@ impl Cells {
         Cells { pages: (0..len).step_by(PAGE_BYTES).map(page).collect(), len }
     }
 
-    pub fn from_bytes(bytes: &[u8]) -> Cells {
-        Cells { pages: bytes.chunks(PAGE_BYTES).map(Page::copy_of).collect(), len: bytes.len() }
+    /// Adds bytes at the end. `final_len` is the size after the last call. It decides the size of the last page.
+    pub fn append(&mut self, bytes: &[u8], final_len: usize) {
+        let start = self.len;
+        self.len += bytes.len();
+        assert!(self.len <= final_len);
+        let starts = (self.pages.len() * PAGE_BYTES..self.len).step_by(PAGE_BYTES);
+        self.pages.extend(starts.map(|start| Page::zeroed(PAGE_BYTES.min(final_len - start))));
+        assert!(self.write(start, bytes));
+        if self.len == final_len {
+            self.pages.shrink_to_fit();
+        }
     }
 
     pub fn byte_count(&self) -> usize {

@@ -16,12 +16,11 @@ pub(crate) struct Page {
 }
 
 impl Page {
+    /// New memory from the system is already 0. So this leaves most of it untouched, and takes little time.
     pub fn zeroed(len: usize) -> Page {
-        Page { bytes: std::iter::repeat_n(0, len).collect(), may_be_shared: false.into() }
-    }
-
-    pub fn copy_of(bytes: &[u8]) -> Page {
-        Page { bytes: bytes.into(), may_be_shared: false.into() }
+        // SAFETY: 0 is a valid byte.
+        let bytes = unsafe { Arc::new_zeroed_slice(len).assume_init() };
+        Page { bytes, may_be_shared: false.into() }
     }
 
     #[inline(always)]

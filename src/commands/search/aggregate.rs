@@ -3,7 +3,7 @@
 use cairn_search::{Aggregation, Hit, Hybrid, Loaded, NamedDefinition, Pipeline, PipelineOptions, Scalar, Step, Table};
 
 use super::call::Call;
-use super::content::{Document, REPLY_BYTES_MAX};
+use super::content::Document;
 use super::hits::{REPLY_TOO_LARGE, write_head, write_tail, write_warnings};
 use super::hybrid;
 use super::matches::Stop;
@@ -12,6 +12,7 @@ use super::selection::{Arguments, Selection, Settings, error};
 use crate::base::clock::{self, RawTicks};
 use crate::base::number::parse_u64;
 use crate::base::random;
+use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::Engine;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::cursors::{CURSORS_PER_INDEX_MAX, Cursor};

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use cairn_search::NamedDefinition;
 
 use super::cluster::coordinate;
-use super::content::REPLY_BYTES_MAX;
 use super::matches::{self, Stop};
 use super::scan::{Scan, WORKER_BYTES_MAX};
 use super::selection::Settings;
@@ -14,6 +13,7 @@ use super::task::{Kind, Task};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
 use crate::base::{clock, glob};
+use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::engine::search::SlotAccess;

@@ -5,12 +5,11 @@ use cairn_search::{Cell, Definition, Field, FieldKind, Original, Scalar, Sorting
 
 use super::request::{Content, Request, Returned};
 use crate::base::number::{format_double, parse_i64};
+use crate::commands::REPLY_BYTES_MAX;
 use crate::resp::ReplyWriter;
 use crate::store::hash::HashRef;
 use crate::store::{EntryRef, ValueType};
 use crate::types::json::root_of;
-
-pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// The value of a key in a locked slot, or a copy of a JSON document.
 #[derive(Clone, Copy)]

@@ -3,12 +3,13 @@
 use cairn_search::{Cell, Decoder, Encoder, Field, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue};
 use smallvec::SmallVec;
 
-use super::content::{Document, Mark, REPLY_BYTES_MAX, write_fields};
+use super::content::{Document, Mark, write_fields};
 use super::matches::Stop;
 use super::request::{Content, Request, Sort};
 use super::scan::Scan;
 use crate::base::clock;
 use crate::base::number::format_double;
+use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::search::SlotAccess;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 

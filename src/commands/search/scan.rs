@@ -15,7 +15,7 @@ use cairn_search::{
 };
 
 use super::call::{Call, Deadline, Runner};
-use super::content::{Document, REPLY_BYTES_MAX};
+use super::content::Document;
 use super::hits::REPLY_TOO_LARGE;
 use super::matches::{self, Stop};
 use super::selection::Selection;
@@ -23,6 +23,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::base::{clock, random};
 use crate::cluster::coverage::{Assignment, Layout, Remainder};
+use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::Engine;
 use crate::engine::search::rows::read_row;
 use crate::engine::search::{LiveIndex, SlotAccess};

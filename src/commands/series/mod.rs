@@ -4,6 +4,7 @@
 //! The log gets one effect for each key instead, which runs no rule (`operation.rs`).
 
 pub mod define;
+pub mod delete;
 pub mod links;
 mod operation;
 mod options;
@@ -14,6 +15,7 @@ pub mod write;
 use cairn_series::{BUCKETS_MAX, Error, Series};
 
 pub use self::operation::{edit, load};
+use crate::commands::arguments::wrong_arity;
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -45,10 +47,6 @@ impl From<Error> for ReplyError {
             }
         })
     }
-}
-
-fn wrong_arity(args: &[&[u8]]) -> ReplyError {
-    ReplyError::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())
 }
 
 /// Returns the series of a key that a write needs.

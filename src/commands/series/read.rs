@@ -6,6 +6,7 @@ use super::links::{self, Links};
 use super::options::{ReadOptions, error};
 use super::{MISSING, WRONG_TYPE, wrong_arity};
 use crate::base::number::DoubleText;
+use crate::commands::REPLY_BYTES_MAX;
 use crate::commands::arguments::is_word;
 use crate::engine::CommandKeyspace;
 use crate::execution::{CommandResult, Cx};
@@ -15,7 +16,6 @@ use crate::store::{EntryRef, ValueType};
 
 /// A read with a higher [`Series::cost`] takes a copy of the series, and leaves its slot and its worker.
 pub(super) const SHORT_COST_MAX: u64 = 8192;
-pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
 pub(super) const REPLY_TOO_LARGE: ReplyError =
     ReplyError::new("ERR TSDB: the reply is too large. Use a shorter range, COUNT or AGGREGATION");
 /// The size of the shortest row in a reply, without its values.
@@ -155,7 +155,7 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         ("chunkCount", series.chunks().count() as u64),
         ("chunkSize", settings.chunk_bytes.into()),
     ];
-    write_counts(reply, &counts);
+    reply.named_counts(&counts);
     ["chunkType", settings.encoding.name(), "duplicatePolicy"].iter().for_each(|word| reply.simple(word));
     match settings.duplicate_policy {
         Some(policy) => reply.simple(policy.name()),
@@ -167,7 +167,7 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply.bulk_or_null(links.source.as_deref());
     reply.simple("rules");
     write_rules(reply, series, &links);
-    write_counts(reply, &[("ignoreMaxTimeDiff", settings.ignore.time_ms)]);
+    reply.named_counts(&[("ignoreMaxTimeDiff", settings.ignore.time_ms)]);
     reply.simple("ignoreMaxValDiff");
     reply.double(settings.ignore.value);
     if is_debug {
@@ -177,13 +177,6 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         write_chunks(reply, series);
     }
     Ok(())
-}
-
-fn write_counts(reply: &mut ReplyWriter<'_>, counts: &[(&str, u64)]) {
-    for (name, count) in counts {
-        reply.simple(name);
-        reply.unsigned(*count);
-    }
 }
 
 fn write_rules(reply: &mut ReplyWriter<'_>, series: &Series, links: &Links) {
@@ -210,7 +203,7 @@ fn write_chunks(reply: &mut ReplyWriter<'_>, series: &Series) {
         let (count, bytes) = (chunk.sample_count as u64, chunk.byte_count as u64);
         let span = [("startTimestamp", chunk.first_timestamp), ("endTimestamp", chunk.last_timestamp)];
         reply.map(5);
-        write_counts(reply, &[span, [("samples", count), ("size", bytes)]].concat());
+        reply.named_counts(&[span, [("samples", count), ("size", bytes)]].concat());
         reply.simple("bytesPerSample");
         reply.double(bytes as f64 / count.max(1) as f64);
     }

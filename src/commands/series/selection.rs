@@ -7,10 +7,10 @@ use cairn_series::{
 
 use super::options::{ReadOptions, ShownLabels, error, words_after};
 use super::read::{
-    REPLY_BYTES_MAX, REPLY_TOO_LARGE, SHORT_COST_MAX, limit_rows, write_all_labels, write_labels, write_newest,
-    write_rows,
+    REPLY_TOO_LARGE, SHORT_COST_MAX, limit_rows, write_all_labels, write_labels, write_newest, write_rows,
 };
 use super::wrong_arity;
+use crate::commands::REPLY_BYTES_MAX;
 use crate::commands::arguments::is_word;
 use crate::execution::CommandResult;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};

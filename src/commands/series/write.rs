@@ -1,13 +1,13 @@
-//! Adds and deletes samples.
+//! Adds samples.
 
 use std::collections::BTreeMap;
 
-use cairn_series::{Added, DuplicatePolicy, Error, Sample, Series};
+use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
-use super::options::{parse_policy, parse_span, parse_timestamp, parse_value, words_after};
+use super::options::{parse_policy, parse_timestamp, parse_value, words_after};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::DecimalText;
@@ -187,27 +187,5 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
     cx.reply.unsigned(ignored.unwrap_or(timestamp));
-    Ok(())
-}
-
-/// TS.DEL key from to
-pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (key, (from, to)) = (args[1], parse_span(args[2], args[3])?);
-    let log_bytes = links::removal_log_bytes(find(cx, key)?, key);
-    let valid = Links::lock_valid(cx, key)?;
-    reserve_log_space(cx, args, log_bytes)?;
-    let series = find(cx, key)?;
-    let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
-    if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
-        return Err(Error::ExpiredBucket.into());
-    } else if !expired.is_empty() {
-        // A rule without a destination must not prevent the delete.
-        links::remove_broken(cx, key, &valid)?;
-    }
-    let outcome = Operation::Delete(from, to).run(cx, key)?;
-    links::apply_changes(cx, key, outcome.changes, false)?;
-    add_replica_command(cx, args);
-    cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.del", key);
-    cx.reply.unsigned(outcome.deleted_count as u64);
     Ok(())
 }

@@ -3,10 +3,7 @@
 use cairn_sketch::{CountMin, Error};
 use smallvec::SmallVec;
 
-use super::{
-    edit, find, is_word, parse_in, parse_share, read, reply_to_each, room, store, store_merged, write_counts,
-    wrong_arity,
-};
+use super::{edit, find, is_word, parse_in, parse_share, read, reply_to_each, room, store, store_merged, wrong_arity};
 use crate::base::number::parse_i64;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -105,6 +102,6 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let sketch = read::<CountMin>(&mut cx.keyspace, args[1])?.ok_or(MISSING)?;
     let counts = [("width", sketch.width().into()), ("depth", sketch.depth().into()), ("count", sketch.total())];
     cx.reply.map(counts.len());
-    write_counts(&mut cx.reply, &counts);
+    cx.reply.named_counts(&counts);
     Ok(())
 }

@@ -5,7 +5,7 @@ use cairn_sketch::{Chunks, Cuckoo, CuckooSettings, Error, Sketch};
 use super::chunks::{load_chunk, write_chunk};
 use super::{
     BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
-    is_word, parse_in, read, reply_to_each, room, store, write_counts, wrong_arity,
+    is_word, parse_in, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::config::Config;
@@ -237,7 +237,7 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         ("Max iterations", iterations.into()),
     ];
     cx.reply.map(counts.len());
-    write_counts(&mut cx.reply, &counts);
+    cx.reply.named_counts(&counts);
     Ok(())
 }
 

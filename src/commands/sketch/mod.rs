@@ -16,7 +16,7 @@ use cairn_sketch::{Bloom, CountMin, Cuckoo, Error, Sketch, TDigest, TopK};
 
 use crate::base::double::parse_double;
 use crate::base::number::{parse_i64, parse_u64};
-use crate::commands::arguments::is_word;
+use crate::commands::arguments::{is_word, wrong_arity};
 use crate::engine::CommandKeyspace;
 use crate::engine::memory::eviction::has_room_for;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
@@ -47,10 +47,6 @@ impl From<Error> for ReplyError {
             Error::Overflow => "ERR a count would overflow",
         })
     }
-}
-
-fn wrong_arity(args: &[&[u8]]) -> ReplyError {
-    ReplyError::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())
 }
 
 /// Returns `None` for NaN, too.
@@ -144,14 +140,6 @@ fn add_effect(cx: &mut Cx<'_>, name: &str, key: &[u8], arguments: &[impl AsRef<[
 fn reply_to_each<T>(reply: &mut ReplyWriter<'_>, inputs: &[T], mut write: impl FnMut(&mut ReplyWriter<'_>, &T)) {
     reply.array(inputs.len());
     inputs.iter().for_each(|input| write(reply, input));
-}
-
-/// Writes the pairs of a map whose values are integers.
-fn write_counts(reply: &mut ReplyWriter<'_>, counts: &[(&str, u64)]) {
-    for (name, count) in counts {
-        reply.simple(name);
-        reply.unsigned(*count);
-    }
 }
 
 /// SKETCH._LOAD key type head | offset bytes

@@ -4,8 +4,7 @@ use cairn_sketch::{Distribution, Error, Sketch, TDigest};
 use smallvec::SmallVec;
 
 use super::{
-    edit, find, is_word, parse_in, parse_number, read, reply_to_each, room, store, store_merged, try_edit,
-    write_counts, wrong_arity,
+    edit, find, is_word, parse_in, parse_number, read, reply_to_each, room, store, store_merged, try_edit, wrong_arity,
 };
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -211,6 +210,6 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         ("Memory usage", digest.memory_bytes() as u64),
     ];
     cx.reply.map(counts.len());
-    write_counts(&mut cx.reply, &counts);
+    cx.reply.named_counts(&counts);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use cairn_sketch::{TopK, TopKSettings};
 use smallvec::SmallVec;
 
-use super::{edit, is_word, parse_in, parse_number, read, reply_to_each, room, store, write_counts, wrong_arity};
+use super::{edit, is_word, parse_in, parse_number, read, reply_to_each, room, store, wrong_arity};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -91,7 +91,7 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let TopKSettings { k, width, depth, decay } = read::<TopK>(&mut cx.keyspace, args[1])?.ok_or(MISSING)?.settings();
     cx.reply.map(4);
-    write_counts(&mut cx.reply, &[("k", k.into()), ("width", width.into()), ("depth", depth.into())]);
+    cx.reply.named_counts(&[("k", k.into()), ("width", width.into()), ("depth", depth.into())]);
     cx.reply.simple("decay");
     cx.reply.double(decay);
     Ok(())

@@ -1,7 +1,7 @@
 //! Rows of the commands for time series.
 
 use crate::commands::search;
-use crate::commands::series::{self, define, links, read, write};
+use crate::commands::series::{self, define, delete, links, read, write};
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::category::TIMESERIES;
@@ -127,7 +127,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(UPDATES)
         .doc("1.0.0", "Adds a sample whose value is the newest value minus an amount.", OF_RULES)
         .args(INCREMENT),
-    row("ts.del", 4, WRITE | FOLLOWS_LINKS, TIMESERIES, write::del)
+    row("ts.del", 4, WRITE | FOLLOWS_LINKS, TIMESERIES, delete::del)
         .keys(UPDATES)
         .doc("1.6.0", "Deletes the samples of a range of time.", OF_SAMPLES)
         .args(&[KEY, FROM, TO]),

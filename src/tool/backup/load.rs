@@ -126,8 +126,9 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
 fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source: &Source) -> Result<(), String> {
     for (feature, keys) in &source.newer_keys {
         let Some((_, key)) = keys.iter().find(|(slot, _)| slots.contains(**slot)) else { continue };
-        let refuse =
-            |who: &str| Err(format!("{who} cannot hold the key \"{}\". See docs/moving-in.md.", key.escape_ascii()));
+        let refuse = |who: &str| {
+            Err(format!("{who} cannot hold the key \"{}\". See docs/moving-reference.md.", key.escape_ascii()))
+        };
         let is_unknown = |command| client.run(&[command]).is_err_and(|error| error.contains("unknown command"));
         if feature.command().is_some_and(is_unknown) {
             return refuse(address);

@@ -24,9 +24,9 @@ const NAMES_PER_REQUEST: usize = 8;
 pub(super) struct Abilities {
     /// The write commands that are renamed or disabled, in upper case.
     missing: BTreeSet<Vec<u8>>,
-    /// The value of [`REQUEST_DIRECTIVE`], if it is below the default.
+    /// The value of [`REQUEST_DIRECTIVE`]. `None` if each command of a restore fits.
     request_bytes_max: Option<usize>,
-    /// The value of [`ARGUMENT_DIRECTIVE`], if it is below the default.
+    /// The value of [`ARGUMENT_DIRECTIVE`]. `None` if each command of a restore fits.
     argument_bytes_max: Option<usize>,
 }
 
@@ -40,13 +40,13 @@ impl Abilities {
             let unknown = names.iter().zip(Client::items(&reply)).filter(|(_, row)| Client::items(row).is_empty());
             missing.extend(unknown.map(|(name, _)| name.to_ascii_uppercase().into_bytes()));
         }
+        let is_other = !missing.is_empty();
         let mut read_limit = |name: &str, default: u64| {
-            let reply = client.run(&["CONFIG", "GET", name]).ok()?;
-            Client::entry(&reply, name)?
-                .as_str()?
-                .parse::<usize>()
-                .ok()
-                .filter(|bytes| (1..default).contains(&(*bytes as u64)))
+            let reply = client.run(&["CONFIG", "GET", name]).ok();
+            let given = reply.and_then(|reply| Client::entry(&reply, name)?.as_str()?.parse::<usize>().ok());
+            // A server without the commands of Cairn gets some values in one argument, whatever their size.
+            Some(given.unwrap_or(default as usize))
+                .filter(|bytes| *bytes > 0 && (is_other || (*bytes as u64) < default))
         };
         let defaults = Config::default();
         Abilities {
@@ -108,7 +108,7 @@ impl Abilities {
                 emit_restore(entry.view(), key, emit)
             }
             None if entry.view().value_type().is_sketch() && self.lacks(sketch::LOAD_COMMAND.as_bytes()) => {
-                emit_restore(entry.view(), key, emit)
+                sketch::emit_for_redis(entry.view(), key, emit)
             }
             None if entry.view().has_type(ValueType::TimeSeries) && self.lacks(series::LOAD_COMMAND.as_bytes()) => {
                 emit_restore(entry.view(), key, emit)

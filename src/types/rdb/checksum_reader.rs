@@ -171,7 +171,7 @@ impl<R: Read> ChecksumReader<R> {
     }
 
     /// Passes the next `len` bytes to `visit`, in pieces.
-    fn visit_bytes(&mut self, len: u64, mut visit: impl FnMut(&[u8])) -> Result<(), RdbError> {
+    pub(super) fn visit_bytes(&mut self, len: u64, mut visit: impl FnMut(&[u8])) -> Result<(), RdbError> {
         let mut left = len;
         while left > 0 {
             self.require_byte()?;

@@ -31,6 +31,11 @@ impl<'s, R: Read> FieldReader<'s, R> {
         self.take(tag::STRING, |source| source.read_string(&mut text)).map(|()| text)
     }
 
+    /// Gives `visit` a text in pieces. Also returns `None` if the text has another length than `len`.
+    pub fn visit_next_text(&mut self, len: u64, visit: impl FnMut(&[u8])) -> Option<()> {
+        self.take(tag::STRING, |source| source.visit_string(len, visit))
+    }
+
     /// Reads the end of the items. Fails with the error of the file, or else with `what`, which describes the value.
     pub fn finish<T>(mut self, value: Option<T>, what: &'static str) -> Result<T, RdbError> {
         let value = value.and_then(|value| self.take(tag::END, |_| Ok(value)));

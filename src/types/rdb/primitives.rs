@@ -80,7 +80,56 @@ impl<R: Read> ChecksumReader<R> {
     /// Reads a string into `out`, and replaces the old content of `out`.
     pub fn read_string(&mut self, out: &mut Vec<u8>) -> Result<(), RdbError> {
         clear_buffer(out);
-        let number = match self.read_string_header()? {
+        let header = self.read_string_header()?;
+        self.read_string_content(header, out)
+    }
+
+    /// Gives `visit` a string in pieces, and needs little memory. Fails unless the string has the length `len`.
+    pub(super) fn visit_string(&mut self, len: u64, mut visit: impl FnMut(&[u8])) -> Result<(), RdbError> {
+        self.check_string_bytes(len)?;
+        let mut text = Vec::new();
+        let is_valid = match self.read_string_header()? {
+            StringHeader::Length(found) if found == len => return self.visit_bytes(len, visit),
+            StringHeader::Length(_) => false,
+            StringHeader::Encoded(COMPRESSED) => {
+                let (compressed_len, found) = (self.read_length()?, self.read_length()?);
+                found == len && self.visit_compressed(compressed_len, len as usize, visit)?
+            }
+            header @ StringHeader::Encoded(_) => {
+                self.read_string_content(header, &mut text)?;
+                (text.len() as u64 == len).then(|| visit(&text)).is_some()
+            }
+        };
+        if is_valid { Ok(()) } else { Err(self.damaged_before(0, "a string with a wrong length or content")) }
+    }
+
+    /// Returns false if the data is invalid, or does not give `len` bytes.
+    fn visit_compressed(
+        &mut self,
+        mut unread_bytes: u64,
+        mut len: usize,
+        mut visit: impl FnMut(&[u8]),
+    ) -> Result<bool, RdbError> {
+        const PART_BYTES: u64 = 16 << 10;
+        // `window` has the last bytes of the output, which the next part can repeat.
+        let (mut compressed, mut window) = (Vec::new(), Vec::new());
+        while unread_bytes > 0 {
+            let (part_bytes, old_bytes) = (unread_bytes.min(PART_BYTES), window.len());
+            self.visit_bytes(part_bytes, |piece| compressed.extend_from_slice(piece))?;
+            let Some(used_bytes) = lzf::decompress_part(&compressed, old_bytes + len, &mut window) else {
+                return Ok(false);
+            };
+            visit(&window[old_bytes..]);
+            (unread_bytes, len) = (unread_bytes - part_bytes, len - (window.len() - old_bytes));
+            compressed.drain(..used_bytes);
+            window.drain(..window.len().saturating_sub(lzf::DISTANCE_MAX));
+        }
+        Ok(compressed.is_empty() && len == 0)
+    }
+
+    #[inline]
+    fn read_string_content(&mut self, header: StringHeader, out: &mut Vec<u8>) -> Result<(), RdbError> {
+        let number = match header {
             StringHeader::Length(len) => return self.read_bytes(len, out),
             StringHeader::Encoded(COMPRESSED) => return self.read_compressed(out),
             StringHeader::Encoded(INTEGER_8_BITS) => i64::from(i8::from_le_bytes(self.read_array()?)),

@@ -24,6 +24,14 @@ impl<'a> Finder<'a> {
         self.load(0).iter().next()
     }
 
+    /// Returns the newest sample before the timestamp.
+    pub(crate) fn before(&mut self, timestamp: u64) -> Option<Sample> {
+        (0..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {
+            let run = self.load(chunk);
+            run.timestamps.partition_point(|other| *other < timestamp).checked_sub(1).map(|index| run.get(index))
+        })
+    }
+
     /// Returns the newest sample before the timestamp whose value is not NaN.
     pub(crate) fn number_before(&mut self, timestamp: u64) -> Option<Sample> {
         (0..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {

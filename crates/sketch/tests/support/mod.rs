@@ -46,6 +46,8 @@ impl Source for Fields<'_> {
     }
 
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
-        Some(Cells::from_bytes(&self.text()?)).filter(|cells| cells.byte_count() == byte_count).ok_or(Error::Invalid)
+        let (text, mut cells) = (self.text()?, Cells::zeroed(0));
+        text.chunks(10_007).for_each(|piece| cells.append(piece, text.len()));
+        Some(cells).filter(|_| text.len() == byte_count).ok_or(Error::Invalid)
     }
 }
