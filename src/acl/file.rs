@@ -5,6 +5,7 @@ use std::fmt::Write;
 use super::rule::{RuleContext, RuleError, has_spaces, join_selectors};
 use super::user::User;
 use crate::base::quoting::{ONLY_CR_LINE_ENDS, has_only_cr_line_ends};
+use crate::base::spelling;
 
 /// Parses the text of an ACL file. `file` is the name of the file for error messages. If any line is invalid, returns
 /// the errors of all lines, joined in one line of text.
@@ -53,26 +54,47 @@ pub fn parse(
 /// Applies rules to a new user and appends error messages to `errors`.
 ///
 /// - Each unknown command or category is reported with its rule.
-/// - For other errors, only the first is reported. Its rule is not shown, because it may contain a password.
+/// - For other errors, only the first is reported. Its rule is shown only if it cannot be a password.
 fn apply_rules(user: &mut User, words: &[&[u8]], location: &str, context: RuleContext<'_>, errors: &mut String) {
     let joined = match join_selectors(words) {
         Ok(joined) => joined,
         Err(_) => return errors.push_str(&format!("{location}: Unmatched parenthesis in selector definition.")),
     };
     let mut has_reported = false;
-    for rule in joined {
+    for (rule, number) in joined.iter().zip(1..) {
         match user.apply(rule.trim_ascii(), context) {
             Ok(()) => {}
             Err(error @ RuleError::UnknownCommandOrCategory) => {
-                let shown = String::from_utf8_lossy(&rule);
+                let shown = String::from_utf8_lossy(rule);
                 errors.push_str(&format!("{location}: Error in applying operation '{shown}': {}. ", error.text()));
             }
             Err(error) if !has_reported => {
-                errors.push_str(&format!("{location}: {}. ", error.text()));
+                errors.push_str(&format!("{location}: {}. {} ", error.text(), describe(rule, number)));
                 has_reported = true;
             }
             Err(_) => {}
         }
+    }
+}
+
+/// Names a rule for an error. `number` is 1 for the first rule after the name of the user.
+fn describe(rule: &[u8], number: usize) -> String {
+    const COMMON_WORDS: [&str; 9] = [
+        "nopass",
+        "resetpass",
+        "reset",
+        "allkeys",
+        "resetkeys",
+        "allchannels",
+        "resetchannels",
+        "allcommands",
+        "nocommands",
+    ];
+    let shown = String::from_utf8_lossy(rule);
+    match spelling::nearest(&shown, COMMON_WORDS) {
+        _ if shown.starts_with(['+', '-', '~', '%', '&']) => format!("See the rule '{shown}'."),
+        Some(meant) => format!("See rule {number} after the name. Did you mean '{meant}'?"),
+        None => format!("See rule {number} after the name."),
     }
 }
 
@@ -111,7 +133,9 @@ mod tests {
                 "user a +nosuch",
                 "u.acl:1: Error in applying operation '+nosuch': Unknown command or category name in ACL. ",
             ),
-            ("\nuser a secret #1", "u.acl:2: Syntax error. "),
+            ("\nuser a secret #1", "u.acl:2: Syntax error. See rule 1 after the name. "),
+            ("user a on alkeys", "u.acl:1: Syntax error. See rule 2 after the name. Did you mean 'allkeys'? "),
+            ("user a on %X~k", "u.acl:1: Syntax error. See the rule '%X~k'. "),
             ("user a (+get", "u.acl:1: Unmatched parenthesis in selector definition."),
         ] {
             assert_eq!(read_text(text), Err(format!("{expected}{end}")), "{text}");

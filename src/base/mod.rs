@@ -31,6 +31,7 @@ pub mod relocator;
 pub mod send_ring;
 pub mod sha1;
 pub mod slot_set;
+pub(crate) mod spelling;
 pub mod supervisor;
 pub mod tcp;
 pub mod time_slice;

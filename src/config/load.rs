@@ -19,6 +19,7 @@ use super::value::{as_text, check_usable};
 use super::{include, text};
 use crate::base::memory_limit::memory_limit_bytes;
 use crate::base::quoting::{ONLY_CR_LINE_ENDS, has_only_cr_line_ends, one_line, split_arguments};
+use crate::base::spelling;
 
 /// Maximum nesting of included files. The limit also stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
@@ -265,7 +266,11 @@ impl ConfigLoader {
             return match name {
                 _ if is_ignored => Ok(()),
                 "sentinel" if !arguments.is_empty() => Err("sentinel directive while not in sentinel mode".to_string()),
-                _ => Err("Bad directive or wrong number of arguments".to_string()),
+                _ => {
+                    let meant = spelling::nearest(name, DIRECTIVES.iter().map(|directive| directive.name));
+                    let question = meant.map_or(String::new(), |meant| format!(". Did you mean '{meant}'?"));
+                    Err(format!("Bad directive or wrong number of arguments{question}"))
+                }
             };
         };
         if !directive.has_flag(MULTI_ARG) && !directive.has_flag(FILE_ONLY) && arguments.len() != 1 {
@@ -368,6 +373,8 @@ mod tests {
     #[test]
     fn invalid_lines_have_a_reason() {
         assert_eq!(reason("nosuch 1"), "Bad directive or wrong number of arguments");
+        assert!(reason("maxmemroy 1").ends_with("arguments. Did you mean 'maxmemory'?"));
+        assert!(reason("append_only yes").ends_with("arguments. Did you mean 'appendonly'?"));
         assert_eq!(reason("port"), "wrong number of arguments");
         assert_eq!(reason("port 1 2"), "wrong number of arguments");
         assert_eq!(reason("port 70000"), "argument must be between 0 and 65535 inclusive");
