@@ -3,6 +3,9 @@
 # The directory where rustup installs cargo. It may be missing in PATH.
 export PATH := $(PATH):$(HOME)/.cargo/bin
 
+# The programs show this commit beside their version.
+export CAIRN_COMMIT ?= $(shell git describe --always --dirty --abbrev=8 --exclude='*' 2>/dev/null)
+
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
 TEST_SERVER := $(TARGET_DIR)/debug/cairn-server

@@ -6,5 +6,6 @@ use cairn::base::memory::CountingAllocator;
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() {
+    cairn::base::version::set_commit(option_env!("CAIRN_COMMIT"));
     std::process::exit(cairn::tool::command_line::main(std::env::args_os()));
 }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
+use crate::base::version::{self, CAIRN_VERSION, REDIS_VERSION};
 use crate::config::CommandLine;
 use crate::config::parse_command_line;
 
@@ -52,5 +52,9 @@ pub fn parse(arguments: &[OsString]) -> StartMode {
 /// Returns the text of `--version`. It must start with "Redis server v=", because tools read the version of Redis from
 /// it.
 pub fn version() -> String {
-    format!("Redis server v={REDIS_VERSION} compatible: Cairn {CAIRN_VERSION} bits={}", usize::BITS)
+    format!(
+        "Redis server v={REDIS_VERSION} compatible: Cairn {CAIRN_VERSION} bits={} commit={}",
+        usize::BITS,
+        version::commit()
+    )
 }

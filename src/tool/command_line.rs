@@ -7,9 +7,10 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
+use super::error::ToolError;
 use super::{ToolStatus, backup, check, cluster, doctor, export, help_files, import, log, restore};
 use crate::base::quoting::{OneLineWriter, one_line};
-use crate::base::{process, timestamp};
+use crate::base::{process, timestamp, version};
 use crate::commands;
 
 const EXIT_FAILED: i32 = 2;
@@ -22,7 +23,7 @@ const EXIT_USAGE: i32 = 3;
 ///
 /// Exit status: 0 success, 1 success, but something is missing, 2 damaged or failed, 3 wrong usage.
 #[derive(Parser)]
-#[command(name = "cairn", version, arg_required_else_help = true, max_term_width = 100)]
+#[command(name = "cairn", version = version::with_commit(), arg_required_else_help = true, max_term_width = 100)]
 struct ToolArguments {
     #[command(subcommand)]
     command: ToolCommand,
@@ -61,20 +62,23 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
         .without_time()
         .init();
     let status = match &arguments.command {
-        ToolCommand::Check(arguments) => check::run(arguments),
-        ToolCommand::Log(arguments) => log::run(arguments),
+        ToolCommand::Check(arguments) => check::run(arguments).map_err(ToolError::Other),
+        ToolCommand::Log(arguments) => log::run(arguments).map_err(ToolError::Other),
         ToolCommand::Backup(arguments) => backup::run(arguments),
         ToolCommand::Restore(arguments) => restore::run(arguments),
         // The reason may quote a command of the imported file.
-        ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| one_line(&reason).into_owned()),
-        ToolCommand::Export(arguments) => export::run(arguments),
+        ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| (*one_line(&reason)).into()),
+        ToolCommand::Export(arguments) => export::run(arguments).map_err(ToolError::Other),
         ToolCommand::Cluster(arguments) => cluster::run(arguments),
         ToolCommand::Doctor(arguments) => Ok(doctor::run(arguments)),
-        ToolCommand::HelpFiles(arguments) => help_files::run(arguments, ToolArguments::command()),
+        ToolCommand::HelpFiles(arguments) => {
+            help_files::run(arguments, ToolArguments::command()).map_err(ToolError::Other)
+        }
     };
     status.map_or_else(
-        |reason| {
-            eprintln!("cairn: {reason}");
+        |error| {
+            eprintln!("cairn: {error}");
+            error.advice().inspect(|advice| eprintln!("{advice}"));
             EXIT_FAILED
         },
         ToolStatus::exit_code,
@@ -124,6 +128,8 @@ mod tests {
             "cairn restore x --into y",
             "cairn restore x --to 5 --into y --replace",
             "cairn restore x --to 5 --server a:1",
+            "cairn restore x --server a:1 --match k --replace",
+            "cairn restore x --to 5 --into y --match k",
             "cairn backup x",
             "cairn backup x --verify --at 5",
             "cairn import --into x",

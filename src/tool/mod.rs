@@ -7,6 +7,7 @@ pub mod check;
 pub mod cluster;
 pub mod command_line;
 mod doctor;
+pub mod error;
 pub mod export;
 mod help_files;
 pub mod import;

@@ -1,6 +1,7 @@
 //! `cairn restore`: writes the data set at an earlier time to a new data directory. With `--server`, `backup::load` does
 //! the work.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::ToolStatus;
@@ -16,6 +17,7 @@ use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory};
 use crate::persistence::restore;
+use crate::tool::error::ToolError;
 
 /// Restore a backup into a running server or cluster, or an earlier time into a new data directory
 ///
@@ -40,6 +42,10 @@ pub struct RestoreArguments {
     /// First remove all keys and functions of the server or cluster
     #[arg(long, conflicts_with_all = ["to", "into"])]
     replace: bool,
+    /// Restore only the keys that match this pattern, as in KEYS. They replace the keys of the same names. All other keys,
+    /// the functions and the indexes stay as they are. You can repeat this option
+    #[arg(long = "match", value_name = "PATTERN", conflicts_with_all = ["to", "into", "replace"])]
+    patterns: Vec<OsString>,
     #[command(flatten)]
     credentials: Credentials,
     /// RFC 3339, "YYYY-MM-DD HH:MM:SS" in local time, or Unix seconds
@@ -51,18 +57,23 @@ pub struct RestoreArguments {
 }
 
 pub fn run(
-    RestoreArguments { directory, server, replace, credentials, to, into }: &RestoreArguments,
-) -> Result<ToolStatus, String> {
+    RestoreArguments { directory, server, replace, patterns, credentials, to, into }: &RestoreArguments,
+) -> Result<ToolStatus, ToolError> {
     match (server, to.zip(into.as_deref())) {
         (Some(server), _) => {
-            load::run(directory, server, credentials, if *replace { OldData::Replace } else { OldData::Refuse })
+            let old_data = match (replace, &patterns[..]) {
+                (true, _) => OldData::Replace,
+                (false, []) => OldData::Refuse,
+                (false, _) => OldData::Keep,
+            };
+            load::run(directory, patterns, server, credentials, old_data)
         }
         (None, Some((moment_ms, into))) => restore_directory(directory, moment_ms, into),
         (None, None) => unreachable!("the command line needs a server, or a time and a directory"),
     }
 }
 
-fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<ToolStatus, String> {
+fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<ToolStatus, ToolError> {
     let path = find_log_directory(directory).map_err(|error| error.to_string())?;
     let new_directory = NewDirectory::require_empty(into)?;
     let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;

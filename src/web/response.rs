@@ -4,6 +4,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::StatusCode;
 
+use crate::tool::error::ToolError;
+
 pub(super) type Response = hyper::Response<Full<Bytes>>;
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -39,14 +41,13 @@ impl HttpError {
     }
 }
 
-/// Converts the error of a command or connection, which has the form `address: reason`.
-impl From<String> for HttpError {
-    fn from(reason: String) -> HttpError {
-        let status = match reason.split(' ').nth(1) {
-            Some("NOAUTH" | "WRONGPASS") => StatusCode::UNAUTHORIZED,
-            Some("NOPERM" | "DENIED") => StatusCode::FORBIDDEN,
+impl From<ToolError> for HttpError {
+    fn from(error: ToolError) -> HttpError {
+        let status = match error.code() {
+            "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
+            "NOPERM" | "DENIED" => StatusCode::FORBIDDEN,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        HttpError { status, reason }
+        HttpError { status, reason: error.to_string() }
     }
 }

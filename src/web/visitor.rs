@@ -14,6 +14,7 @@ use crate::net::listener::{Acceptor, Transport};
 use crate::tls::{AsyncStream, TlsConnector};
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
+use crate::tool::error::ToolError;
 
 enum Encryption {
     None,
@@ -77,7 +78,7 @@ impl HttpPeer {
         }
         let user_name = user.as_ref().map_or("default".into(), |user| String::from_utf8_lossy(&user.name).into_owned());
         let (address, peer) = (format!("{}:{port}", self.local.ip()), Peer::Tcp { peer: self.peer, local: self.local });
-        let (is_local, failed) = (peer.is_local(), |error: io::Error| format!("{address}: {error}"));
+        let (is_local, failed) = (peer.is_local(), |error: io::Error| ToolError::connection(&address, &error));
         let stream = self.acceptor.connect_for(peer, transport, user).map_err(failed)?;
         let mut client = Client::in_process(&address, stream).map_err(failed)?;
         if let Some((user, password)) = &login {

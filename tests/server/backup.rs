@@ -63,6 +63,39 @@ pub fn moment() -> String {
 }
 
 #[test]
+fn a_pattern_restores_only_its_keys() {
+    let (server, directory) = (Server::start(), Directory::new());
+    let (mut client, path) = (server.client(), directory.text("backup"));
+    check(
+        &mut client,
+        "MSET cart:1 old cart:2 old user:1 old other old\nRPUSH cart:list a b\nPEXPIREAT cart:2 4000000000000",
+    );
+    fill([&server], "a");
+    backup(&path, &server, &[]).expect(0, "605 keys");
+    check(&mut client, "FLUSHALL\nFUNCTION FLUSH\nRPUSH cart:1 x\nRPUSH cart:list c\nMSET cart:3 new other new");
+    restore(&path, &server, &["--match", "nothing*"]).expect(2, "no key of the backup matches");
+    restore(&path, &server, &["--match", "cart:*", "--match", "user:1"]).expect(0, "Restored 4 keys");
+    let conversation = r#"
+        MGET cart:1 cart:2 cart:3 user:1 other key1 => ["old" "old" "new" "old" "new" nil]
+        LRANGE cart:list 0 -1                       => ["a" "b"]
+        PEXPIRETIME cart:2                          => :4000000000000
+        FUNCTION LIST                               => []
+    "#;
+    check(&mut client, conversation);
+}
+
+#[test]
+fn errors_name_the_next_step() {
+    let (server, directory) = (Server::start(), Directory::new());
+    let (path, manifest) = (directory.text("backup"), directory.path("backup/backup.json"));
+    backup(&path, &server, &[]).expect(0, "is intact");
+    fs::write(&manifest, fs::read_to_string(&manifest).unwrap().replace("sha256", "sha")).unwrap();
+    restore(&path, &server, &[]).expect(2, "the field \"sha256\" is missing or invalid in part 1");
+    check(&mut server.client(), "CONFIG SET requirepass secret");
+    backup(&directory.text("other"), &server, &[]).expect(2, "Give the password with --password");
+}
+
+#[test]
 fn three_shards_are_restored_into_two_five_and_one() {
     let (nodes, directory) = (start_cluster("ccc", 3), Directory::new());
     fill(primaries(&nodes), "a");

@@ -66,6 +66,8 @@ fn version_and_help() {
         // Tools parse this output to find the version of Redis.
         assert!(exit.output.starts_with("Redis server v=8.8.0 "), "{flag}: {}", exit.output);
         assert_eq!(exit.output.trim().lines().count(), 1);
+        let commit = Server::start().client().info("server", "cairn_commit");
+        assert!(exit.output.contains(&format!("Cairn {} bits=64 commit={commit}", env!("CARGO_PKG_VERSION"))));
     }
     for flag in ["--help", "-h"] {
         let exit = run_to_exit(&[flag], "");

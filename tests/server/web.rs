@@ -46,6 +46,12 @@ fn start(arguments: &[&str]) -> (Server, String) {
     (server, format!("127.0.0.1:{port}"))
 }
 
+#[test]
+fn the_tool_recognises_the_port_of_the_page() {
+    let (_server, address) = start(&[]);
+    cairn(&["cluster", "status", &address]).expect(2, "is the port of a web page");
+}
+
 /// Adds a primary without slots to the cluster. Only this node has `metrics-port`.
 fn join(nodes: &[Node], arguments: &[&str]) -> (Server, String) {
     let bus_port = free_port().to_string();

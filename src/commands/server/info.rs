@@ -13,7 +13,7 @@ use super::{info_extras, latency};
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
 use crate::base::slot_set::SlotSet;
-use crate::base::version::{CAIRN_VERSION, VALKEY_VERSION};
+use crate::base::version::{self, CAIRN_VERSION, VALKEY_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::config::modules::{BUILT_IN, Module};
@@ -169,6 +169,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Server");
     text.field("redis_version", &config.redis_version);
     text.field("cairn_version", CAIRN_VERSION);
+    text.field("cairn_commit", version::commit());
     // Programs for Valkey look for these fields, and enable features by the version.
     text.field("server_name", "valkey");
     text.field("valkey_version", VALKEY_VERSION);

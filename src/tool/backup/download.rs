@@ -17,6 +17,7 @@ use crate::tls::BlockingStream;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, REPLY_TIMEOUT};
 use crate::tool::cluster::view::is_valkey;
+use crate::tool::error::ToolError;
 
 const LINE_BYTES_MAX: u64 = 4096;
 
@@ -24,16 +25,14 @@ const LINE_BYTES_MAX: u64 = 4096;
 #[derive(Debug)]
 pub(super) enum Failure {
     /// A later attempt may succeed.
-    Temporary(String),
-    Permanent(String),
+    Temporary(ToolError),
+    Permanent(ToolError),
 }
 
-/// Classifies an error of [`Client`]. It has the reply of the server after the address.
-impl From<String> for Failure {
-    fn from(error: String) -> Failure {
-        let is_refusal =
-            ["NOAUTH", "NOPERM", "WRONGPASS", "ERR"].iter().any(|code| error.contains(&format!(": {code} ")));
-        if is_refusal && !error.contains("ERR max number of clients") {
+impl From<ToolError> for Failure {
+    fn from(error: ToolError) -> Failure {
+        let is_refusal = matches!(error.code(), "NOAUTH" | "NOPERM" | "WRONGPASS" | "ERR");
+        if is_refusal && !error.reply().starts_with("ERR max number of clients") {
             Failure::Permanent(error)
         } else {
             Failure::Temporary(error)
@@ -66,16 +65,19 @@ impl Downloader<'_> {
         // A server with damaged slots would end the transfer without an error message.
         let persistence = client.text(&["INFO", "persistence"])?;
         if !matches!(Client::field(&persistence, "log_refused_slots").as_str(), "" | "0") {
-            return Err(Failure::Permanent(format!(
-                "{address} has damaged slots, and their keys would be missing. See \"Repair damaged slots\" in \
+            return Err(Failure::Permanent(
+                format!(
+                    "{address} has damaged slots, and their keys would be missing. See \"Repair damaged slots\" in \
                  docs/durability.md."
-            )));
+                )
+                .into(),
+            ));
         }
         client.run(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
         if let Some(moment_ms) = moment_ms {
             client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()]).map_err(|error| {
-                let is_unknown = error.contains("Unrecognized REPLCONF option");
-                if is_unknown { format!("{error}\n--at works only with current Cairn servers.") } else { error }
+                let is_unknown = error.reply().contains("Unrecognized REPLCONF option");
+                if is_unknown { error.with_note("--at works only with current Cairn servers.") } else { error }
             })?;
         } else if is_valkey(&client.text(&["INFO", "server"])?) {
             // Without the version, Valkey cannot send hash fields that expire.
@@ -84,7 +86,8 @@ impl Downloader<'_> {
         let mut input = BufReader::new(client.send_last(&["PSYNC", "?", "-1"])?);
         let line = read_line(&mut input, address)?;
         let Ok(PsyncReply::FullSync { replication_id, offset, .. }) = PsyncReply::parse(&line) else {
-            return Err(format!("{address}: {}", line.trim_start_matches('-').escape_debug()).into());
+            let text = line.trim_start_matches('-').escape_debug().to_string();
+            return Err(ToolError::Reply { address: address.into(), text }.into());
         };
         Ok(Download {
             address: address.into(),
@@ -103,9 +106,9 @@ impl Download<'_> {
         let (address, path) = (&self.address, self.directory.join(&name));
         // The rest of this line tells where the data ends. It is not needed, because an RDB file marks its own end.
         if !read_line(&mut self.input, address)?.starts_with('$') {
-            return Err(Failure::Temporary(format!("{address} has sent no data set")));
+            return Err(Failure::Temporary(format!("{address} has sent no data set").into()));
         }
-        let failed = |error| Failure::Permanent(with_path(&path, error));
+        let failed = |error| Failure::Permanent(with_path(&path, error).into());
         let (mut file, mut used) = (HashedFile::new(manifest::create_file(&path).map_err(failed)?), SlotSet::default());
         let keeps = |key: &[u8]| {
             let slot = SlotId::of_key(key);
@@ -120,11 +123,11 @@ impl Download<'_> {
             CopyError::Read(error)
                 if matches!(error.fault, RdbFault::Io(_) | RdbFault::Truncated | RdbFault::NotRdb) =>
             {
-                Failure::Temporary(format!(
-                    "{address} has sent only a part of its data. Its server log may tell why. {error}"
-                ))
+                Failure::Temporary(
+                    format!("{address} has sent only a part of its data. Its server log may tell why. {error}").into(),
+                )
             }
-            CopyError::Read(error) => Failure::Permanent(format!("{address}: {error}")),
+            CopyError::Read(error) => Failure::Permanent(format!("{address}: {error}").into()),
         });
         match copied.and_then(|keys| file.file.sync_all().map(|()| keys).map_err(failed)) {
             Ok(keys) => {
@@ -137,11 +140,11 @@ impl Download<'_> {
 }
 
 /// Returns the next line that is not empty. A server sends empty lines while it prepares its data set.
-fn read_line(input: &mut BufReader<BlockingStream>, address: &str) -> Result<String, String> {
+fn read_line(input: &mut BufReader<BlockingStream>, address: &str) -> Result<String, ToolError> {
     loop {
         let mut line = Vec::new();
         match input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(|error| format!("{address}: {error}"))? {
-            0 => return Err(format!("{address} has closed the connection. Its server log may tell why")),
+            0 => return Err(format!("{address} has closed the connection. Its server log may tell why").into()),
             _ if line.trim_ascii().is_empty() => {}
             _ => return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
         }

@@ -17,10 +17,11 @@ use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::error::ToolError;
 
 struct Shard {
     /// The addresses of its nodes, with their histories. The primary is first.
-    nodes: Vec<(String, Result<SlotHistory, String>)>,
+    nodes: Vec<(String, Result<SlotHistory, ToolError>)>,
     slots: SlotSet,
 }
 
@@ -50,14 +51,16 @@ pub(super) fn copy(
     server: &str,
     downloader: &Downloader<'_>,
     moment_ms: u64,
-) -> Result<(Vec<Part>, ToolStatus), String> {
+) -> Result<(Vec<Part>, ToolStatus), ToolError> {
     let shards = read_shards(server, downloader.credentials)?;
     if let Some(slot) = SlotId::all().find(|slot| shards.iter().all(|shard| !shard.slots.contains(*slot))) {
-        return Err(format!("the slot {} has no owner", slot.number()));
+        return Err(format!("the slot {} has no owner", slot.number()).into());
     }
     let removed_ms = shards.iter().flat_map(Shard::histories).map(|history| history.shard_removed_ms).max();
     if let Some(time) = removed_ms.filter(|removed_ms| *removed_ms > moment_ms).map(timestamp::format) {
-        return Err(format!("A shard has lost its last slot at {time}. The cluster lacks its history before that."));
+        return Err(
+            format!("A shard has lost its last slot at {time}. The cluster lacks its history before that.").into()
+        );
     }
     let is_newer = |shard: &Shard| shard.histories().any(|history| history.shard_created_ms > moment_ms);
     let request = Request { downloader, moment_ms, had_cluster: !shards.iter().all(is_newer) };
@@ -70,7 +73,8 @@ pub(super) fn copy(
             return Err(format!(
                 "Two shards had keys in the slot {} at this time, because it was moving. Choose an earlier time.",
                 slot.number()
-            ));
+            )
+            .into());
         }
         all_used.extend(copy.used.iter());
     }
@@ -96,7 +100,7 @@ pub(super) fn copy(
     Ok((parts, status))
 }
 
-fn read_shards(server: &str, credentials: &Credentials) -> Result<Vec<Shard>, String> {
+fn read_shards(server: &str, credentials: &Credentials) -> Result<Vec<Shard>, ToolError> {
     let Some(nodes) = view::read_if_cluster(&mut Client::connect(server, credentials)?)? else {
         let node = (server.to_owned(), read_history(server, credentials, false));
         return Ok(vec![Shard { nodes: vec![node], slots: SlotSet::all() }]);
@@ -110,7 +114,7 @@ fn read_shards(server: &str, credentials: &Credentials) -> Result<Vec<Shard>, St
 }
 
 /// For a replica, `primary_since_ms` is the highest time. Outside a cluster, a server records no times.
-fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> Result<SlotHistory, String> {
+fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> Result<SlotHistory, ToolError> {
     let mut client = Client::connect(address, credentials)?;
     let is_primary = Client::field(&client.text(&["INFO", "replication"])?, "role") == "master";
     let info = if is_cluster { client.text(&["CLUSTER", "INFO"])? } else { String::new() };
@@ -125,7 +129,7 @@ fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> R
 
 impl Request<'_> {
     /// Uses the first node that has the history. A full sync erases the history of a node.
-    fn copy_shard(&self, shard: &Shard) -> Result<ShardCopy, String> {
+    fn copy_shard(&self, shard: &Shard) -> Result<ShardCopy, ToolError> {
         let (name, mut reasons) = (part_name(shard.slots.iter().next().expect("a shard has slots")), Vec::new());
         for (address, history) in &shard.nodes {
             let history = match history {
@@ -136,7 +140,7 @@ impl Request<'_> {
                 }
                 Ok(history) => history,
                 Err(reason) => {
-                    reasons.push(reason.clone());
+                    reasons.push(reason.to_string());
                     continue;
                 }
             };
@@ -144,9 +148,9 @@ impl Request<'_> {
             let download = self.downloader.begin(address, Some(self.moment_ms));
             match download.and_then(|download| download.store(name.clone(), SlotSet::all())) {
                 Ok((part, used)) => return Ok(ShardCopy { part, used, was_primary }),
-                Err(Failure::Temporary(reason) | Failure::Permanent(reason)) => reasons.push(reason),
+                Err(Failure::Temporary(reason) | Failure::Permanent(reason)) => reasons.push(reason.to_string()),
             }
         }
-        Err(reasons.join("\n"))
+        Err(reasons.join("\n").into())
     }
 }

@@ -15,6 +15,7 @@ use crate::base::slot_set::SlotSet;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeReport, NodeView};
+use crate::tool::error::ToolError;
 
 /// The pause after a round without progress doubles within this range.
 const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=2000;
@@ -23,7 +24,7 @@ const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=2000;
 type Task = (String, SlotSet);
 
 /// Fails if all rounds fail for the timeout. That time begins at the end of the first round that has failed.
-pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part>, String> {
+pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part>, ToolError> {
     let (credentials, timeout_ms) = (downloader.credentials, downloader.timeout.as_millis() as u64);
     let mut nodes = view::read_if_cluster(&mut Client::connect(server, credentials)?)?;
     let (mut parts, mut missing) = (Vec::new(), SlotSet::all());
@@ -40,7 +41,7 @@ pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part
                     missing = missing.without(&part.slots);
                     parts.push(part);
                 }
-                Err(Failure::Temporary(reason)) => reasons.push(reason),
+                Err(Failure::Temporary(reason)) => reasons.push(reason.to_string()),
                 Err(Failure::Permanent(reason)) => return Err(reason),
             }
         }
@@ -50,7 +51,7 @@ pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part
             (deadline_ms, pause_ms) = (None, *PAUSE_MS.start());
         } else if now_ms >= *deadline_ms.get_or_insert(now_ms + timeout_ms) {
             reasons.push(format!("{} slots could not be copied. The first is {}.", missing.len(), first.number()));
-            return Err(reasons.join("\n"));
+            return Err(reasons.join("\n").into());
         }
         std::thread::sleep(Duration::from_millis(pause_ms));
         pause_ms = (2 * pause_ms).min(*PAUSE_MS.end());
@@ -63,7 +64,7 @@ fn plan_round(nodes: &mut Vec<NodeView>, credentials: &Credentials, missing: &Sl
     for report in view::read_reports(nodes, credentials) {
         match report {
             Ok(report) => reports.push(report),
-            Err(reason) => reasons.push(reason),
+            Err(reason) => reasons.push(reason.to_string()),
         }
     }
     let mut left = missing.clone();
@@ -103,13 +104,13 @@ struct Ownership {
 }
 
 impl Ownership {
-    fn read(client: &mut Client, address: &str) -> Result<Ownership, String> {
+    fn read(client: &mut Client, address: &str) -> Result<Ownership, ToolError> {
         let Some(nodes) = view::read_if_cluster(client)? else {
             return Ok(Ownership { slots: SlotSet::all(), epoch: 0 });
         };
         // A node that is cut off from the others may have been replaced.
         if !view::is_cluster_up(client)? {
-            return Err(format!("{address}: the cluster is down"));
+            return Err(format!("{address}: the cluster is down").into());
         }
         let myself = nodes.iter().find(|node| node.has("myself")).ok_or(format!("{address} does not list itself"))?;
         Ok(Ownership { slots: myself.slot_set().without(&myself.open_slots()), epoch: myself.epoch })
@@ -126,10 +127,10 @@ fn copy_slots((address, wanted): &Task, downloader: &Downloader<'_>) -> Result<P
     // Redis can answer with a snapshot that it has begun earlier, for a replica.
     let offset: u64 = Client::field(&position, "master_repl_offset").parse().unwrap_or(0);
     if download.replication_id == Client::field(&position, "master_replid") && download.offset < offset {
-        return Err(Failure::Temporary(format!("{address} is still writing an older snapshot")));
+        return Err(Failure::Temporary(format!("{address} is still writing an older snapshot").into()));
     }
     let slots = wanted.common(&before.slots).common(&after.slots);
     let first = slots.iter().next().filter(|_| before.epoch == after.epoch);
-    let first = first.ok_or_else(|| Failure::Temporary(format!("the slots of {address} have changed")))?;
+    let first = first.ok_or_else(|| Failure::Temporary(format!("the slots of {address} have changed").into()))?;
     download.store(part_name(first), slots).map(|(part, _)| part)
 }

@@ -1,6 +1,7 @@
 //! Restores a backup into a running server or cluster. The primaries get normal commands, so the keys also reach their
 //! logs and replicas. All checks come before the first write.
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
 use crate::tool::cluster::write_error::WriteError;
+use crate::tool::error::ToolError;
 use crate::tool::progress::progress_bar;
 use crate::types::features::Feature;
 
@@ -27,6 +29,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 pub enum OldData {
     Refuse,
     Replace,
+    /// Only the restored keys are replaced.
+    Keep,
 }
 
 struct Primary {
@@ -39,17 +43,28 @@ struct Primary {
     pipeline: Pipeline,
 }
 
-pub fn run(path: &Path, server: &str, credentials: &Credentials, old_data: OldData) -> Result<ToolStatus, String> {
-    let unchanged = |reason| format!("{reason}\nNothing was written.");
-    let source = Source::open(path).map_err(unchanged)?;
+/// With `patterns`, restores only the keys that match one of them.
+pub fn run(
+    path: &Path,
+    patterns: &[OsString],
+    server: &str,
+    credentials: &Credentials,
+    old_data: OldData,
+) -> Result<ToolStatus, ToolError> {
+    let unchanged = |reason: ToolError| reason.with_note("Nothing was written.");
+    let source = Source::open(path, patterns).map_err(unchanged)?;
+    if !patterns.is_empty() && source.key_count == 0 {
+        return Err(unchanged("no key of the backup matches the pattern".into()));
+    }
     let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
     check_commands(&primaries, &source, old_data).map_err(unchanged)?;
     if old_data == OldData::Replace {
         primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
     }
     let mut status = source.print_warnings();
+    let advice = if old_data == OldData::Keep { "Run the command again" } else { "To begin again, add --replace" };
     let expired_count = write(&source, &mut primaries, old_data)
-        .map_err(|reason| format!("{reason}\nThe restore is incomplete. To begin again, add --replace."))?;
+        .map_err(|error| error.with_note(format!("The restore is incomplete. {advice}.")))?;
     for primary in &mut primaries {
         let count = read_evicted(&mut primary.client)?.saturating_sub(primary.evicted_before);
         if count > 0 {
@@ -68,7 +83,7 @@ fn connect(
     credentials: &Credentials,
     source: &Source,
     old_data: OldData,
-) -> Result<Vec<Primary>, String> {
+) -> Result<Vec<Primary>, ToolError> {
     let is_cluster = view::read_if_cluster(&mut Client::connect(server, credentials)?)?.is_some();
     let owners = match is_cluster {
         true => {
@@ -77,14 +92,14 @@ fn connect(
         false => vec![(SlotSet::all(), server.to_owned())],
     };
     if let Some(slot) = source.used_slots.iter().find(|slot| owners.iter().all(|(slots, _)| !slots.contains(*slot))) {
-        return Err(format!("the slot {} has no owner", slot.number()));
+        return Err(format!("the slot {} has no owner", slot.number()).into());
     }
     let connect = |(slots, address): (SlotSet, String)| {
         let mut client = Client::connect_within(&address, credentials, REPLY_TIMEOUT)?;
         // After a restart, the server may lack keys that it has received.
         client.require_same_process()?;
         if is_cluster && !view::is_cluster_up(&mut client)? {
-            return Err(format!("{address}: the cluster is down"));
+            return Err(format!("{address}: the cluster is down").into());
         }
         check_primary(&mut client, &address, source, old_data)?;
         check_newer_keys(&mut client, &address, &slots, source)?;
@@ -95,41 +110,41 @@ fn connect(
     owners.into_iter().map(connect).collect()
 }
 
-fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), String> {
+fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), ToolError> {
     let info = client.text(&["INFO"])?;
     if Client::field(&info, "role") != "master" {
-        return Err(format!("{address} is a replica. Restore into its primary."));
+        return Err(format!("{address} is a replica. Restore into its primary.").into());
     }
     let db = source.highest_db;
     client
         .run(&["SELECT", &db.to_string()])
-        .map_err(|error| format!("{error}\nThe backup has keys in the database {db}."))?;
+        .map_err(|error: ToolError| error.with_note(format!("The backup has keys in the database {db}.")))?;
     // This writes nothing, because the key does not exist. Only a missing permission counts: the memory may be full now.
     let probe = format!("cairn restore {}", clock::unix_ms());
     if let Err(error) = client.run(&["SET", &probe, "", "XX"])
-        && error.contains(": NOPERM ")
+        && error.code() == "NOPERM"
     {
-        return Err(format!("{error}\nThe user must be allowed to write all keys."));
+        return Err(error.with_note("The user must be allowed to write all keys."));
     }
     if old_data == OldData::Refuse {
         let key_count = view::key_count(&info);
         if key_count > 0 {
-            return Err(format!("{address} has {key_count} keys. To remove all data first, add --replace."));
+            return Err(format!("{address} has {key_count} keys. To remove all data first, add --replace. To restore only some keys, add --match.").into());
         }
         if !source.libraries.is_empty() && !Client::items(&client.run(&["FUNCTION", "LIST"])?).is_empty() {
-            return Err(format!("{address} has functions. To remove all data first, add --replace."));
+            return Err(format!("{address} has functions. To remove all data first, add --replace.").into());
         }
     }
     Ok(())
 }
 
-fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source: &Source) -> Result<(), String> {
+fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source: &Source) -> Result<(), ToolError> {
     for (feature, keys) in &source.newer_keys {
         let Some((_, key)) = keys.iter().find(|(slot, _)| slots.contains(**slot)) else { continue };
         let refuse = |who: &str| {
-            Err(format!("{who} cannot hold the key \"{}\". See docs/moving-reference.md.", key.escape_ascii()))
+            Err(format!("{who} cannot hold the key \"{}\". See docs/moving-reference.md.", key.escape_ascii()).into())
         };
-        let is_unknown = |command| client.run(&[command]).is_err_and(|error| error.contains("unknown command"));
+        let is_unknown = |command| client.run(&[command]).is_err_and(|error| error.reply().contains("unknown command"));
         if feature.command().is_some_and(is_unknown) {
             return refuse(address);
         }
@@ -141,27 +156,28 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
 }
 
 /// Fails unless the server can create the indexes of the backup.
-fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), String> {
+fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), ToolError> {
     let Some(name) = source.indexes.keys().next() else { return Ok(()) };
     let existing = client.run(&["FT._LIST"]);
     let is_kept_out =
         Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
     if existing.is_err() || is_kept_out {
-        Err(format!("{address} or one of its replicas cannot hold {name}. See docs/search.md."))
+        Err(format!("{address} or one of its replicas cannot hold {name}. See docs/search.md.").into())
     } else if old_data == OldData::Refuse && !Client::items(&existing?).is_empty() {
-        Err(format!("{address} has indexes. To remove all data first, add --replace."))
+        Err(format!("{address} has indexes. To remove all data first, add --replace.").into())
     } else {
         Ok(())
     }
 }
 
 /// Fails if a primary would refuse a command that the restore needs.
-fn check_commands(primaries: &[Primary], source: &Source, old_data: OldData) -> Result<(), String> {
+fn check_commands(primaries: &[Primary], source: &Source, old_data: OldData) -> Result<(), ToolError> {
     let cannot_flush = |primary: &&Primary| old_data == OldData::Replace && primary.abilities.lacks(b"FLUSHALL");
     if let Some(Primary { address, .. }) = primaries.iter().find(cannot_flush) {
         return Err(format!(
             "{address} has no FLUSHALL. Remove all keys and functions, and restore without --replace."
-        ));
+        )
+        .into());
     }
     if primaries.iter().all(|primary| primary.abilities.is_unrestricted()) {
         return Ok(());
@@ -169,7 +185,7 @@ fn check_commands(primaries: &[Primary], source: &Source, old_data: OldData) -> 
     let owners = Owners::of(primaries);
     source.for_each_key(|_, saved| {
         let Primary { address, abilities, .. } = &primaries[owners.of_key(saved.key)];
-        abilities.check_key(saved).map_err(|reason| format!("{address} {reason}"))
+        abilities.check_key(saved).map_err(|reason| format!("{address} {reason}").into())
     })
 }
 
@@ -190,12 +206,12 @@ impl Owners {
     }
 }
 
-fn read_evicted(client: &mut Client) -> Result<u64, String> {
+fn read_evicted(client: &mut Client) -> Result<u64, ToolError> {
     Ok(Client::field(&client.text(&["INFO", "stats"])?, "evicted_keys").parse().unwrap_or(0))
 }
 
 /// Returns the number of keys that were left out because they had expired.
-fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Result<u64, String> {
+fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Result<u64, ToolError> {
     // The functions come first. If a server refuses their code, all keys are still there.
     primaries.iter_mut().try_for_each(|primary| primary.restore_functions(source, old_data))?;
     if old_data == OldData::Replace {
@@ -226,30 +242,30 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
 
 impl Primary {
     /// Fails if the server would refuse FLUSHALL, or could not acknowledge it. Changes nothing.
-    fn check_flush(&mut self) -> Result<(), String> {
+    fn check_flush(&mut self) -> Result<(), ToolError> {
         // A server checks permissions, replicas, its disk and its slots before it rejects the unknown option.
         let refusal = run_with_retries(&mut self.client, &[b"FLUSHALL", b"ONLY-A-TEST"]).err();
-        let refusal = refusal.filter(|error| !error.ends_with(": ERR syntax error"));
+        let refusal = refusal.filter(|error| error.reply() != "ERR syntax error");
         // FLUSHALL also runs if the memory is full.
         let cause = WriteError::of(&self.client.text(&["INFO", "persistence"])?).filter(|cause| cause.code() != "OOM");
         match (refusal, cause) {
             (refusal, Some(cause)) if refusal.is_some() || cause.code() == "NOACKS" => {
-                Err(format!("{}\n{}", cause.describe(&self.address), cause.remedy()))
+                Err(format!("{}\n{}", cause.describe(&self.address), cause.remedy()).into())
             }
             (refusal, _) => refusal.map_or(Ok(()), Err),
         }
     }
 
-    fn restore_functions(&mut self, source: &Source, old_data: OldData) -> Result<(), String> {
+    fn restore_functions(&mut self, source: &Source, old_data: OldData) -> Result<(), ToolError> {
         let payload = libraries::encode(source.libraries.values().map(Vec::as_slice), true);
         let command: &[&[u8]] = match (source.libraries.is_empty(), old_data) {
-            (true, OldData::Refuse) => return Ok(()),
+            (true, OldData::Refuse | OldData::Keep) => return Ok(()),
             (true, OldData::Replace) => &[b"FUNCTION", b"FLUSH"],
             (false, _) => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
         };
         match run_with_retries(&mut self.client, command) {
             // A server whose memory is full takes no functions.
-            Err(error) if old_data == OldData::Replace && error.contains(": OOM ") => {
+            Err(error) if old_data == OldData::Replace && error.code() == "OOM" => {
                 self.remove_keys()?;
                 run_with_retries(&mut self.client, command)
             }
@@ -257,7 +273,7 @@ impl Primary {
         }
     }
 
-    fn create_indexes(&mut self, source: &Source) -> Result<(), String> {
+    fn create_indexes(&mut self, source: &Source) -> Result<(), ToolError> {
         for item in source.indexes.values() {
             run_with_retries(&mut self.client, &[b"SELECT", b"0"])?;
             item.commands("FT.CREATE").iter().try_for_each(|command| run_with_retries(&mut self.client, command))?;
@@ -265,16 +281,16 @@ impl Primary {
         Ok(())
     }
 
-    fn remove_keys(&mut self) -> Result<(), String> {
+    fn remove_keys(&mut self) -> Result<(), ToolError> {
         run_with_retries(&mut self.client, &[b"FLUSHALL", b"SYNC"])
     }
 
-    fn add_key(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
+    fn add_key(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), ToolError> {
         self.abilities.for_each_command(saved, |command| self.pipeline.add(&mut self.client, db, command))
     }
 
     /// Sends the commands one by one, so that a refusal cannot break the key again. The first command replaces the key.
-    fn resend_if_broken(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
+    fn resend_if_broken(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), ToolError> {
         if !self.pipeline.is_broken(db, saved.key) {
             return Ok(());
         }

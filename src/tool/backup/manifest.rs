@@ -72,16 +72,20 @@ impl Part {
         json!({ "file": file, "node": node, "slots": ranges, "keys": keys, "bytes": bytes, "sha256": sha256 })
     }
 
-    fn from_json(part: &Value) -> Option<Part> {
-        Some(Part {
-            file: part["file"].as_str().filter(|name| is_part_name(name))?.into(),
-            node: part["node"].as_str()?.into(),
-            slots: parse_slots(&part["slots"])?,
-            keys: part["keys"].as_u64()?,
-            bytes: part["bytes"].as_u64()?,
-            sha256: part["sha256"].as_str()?.into(),
+    fn from_json(part: &Value) -> Result<Part, String> {
+        Ok(Part {
+            file: field(part, "file", |name| name.as_str().filter(|name| is_part_name(name)))?.into(),
+            node: field(part, "node", Value::as_str)?.into(),
+            slots: field(part, "slots", parse_slots)?,
+            keys: field(part, "keys", Value::as_u64)?,
+            bytes: field(part, "bytes", Value::as_u64)?,
+            sha256: field(part, "sha256", Value::as_str)?.into(),
         })
     }
+}
+
+fn field<'v, T>(object: &'v Value, name: &str, read: impl FnOnce(&'v Value) -> Option<T>) -> Result<T, String> {
+    read(&object[name]).ok_or_else(|| format!("the field \"{name}\" is missing or invalid"))
 }
 
 impl Manifest {
@@ -92,13 +96,13 @@ impl Manifest {
 
     pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
         let all: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        if let Some(format) = all["format"].as_u64().filter(|format| *format != FORMAT) {
+        let format = field(&all, "format", Value::as_u64)?;
+        if format != FORMAT {
             return Err(format!("the backup has the format {format}. This version of Cairn reads only {FORMAT}"));
         }
-        let parts = all["parts"].as_array().and_then(|parts| parts.iter().map(Part::from_json).collect());
-        let fields = all["format"].as_u64().and(all["time_ms"].as_u64()).zip(parts);
-        let (time_ms, parts) = fields.ok_or("a field is missing or invalid")?;
-        let manifest = Manifest { time_ms, parts };
+        let read_part = |(number, part)| Part::from_json(part).map_err(|reason| format!("{reason} in part {number}"));
+        let parts = (1..).zip(field(&all, "parts", Value::as_array)?).map(read_part).collect::<Result<_, _>>()?;
+        let manifest = Manifest { time_ms: field(&all, "time_ms", Value::as_u64)?, parts };
         manifest.check_slots().map(|()| manifest)
     }
 

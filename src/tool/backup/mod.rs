@@ -32,6 +32,7 @@ use super::cluster::client::parse_address;
 use super::command_line::parse_timestamp;
 use super::new_directory::NewDirectory;
 use crate::base::{clock, timestamp};
+use crate::tool::error::ToolError;
 
 /// Copy the data of a running server or cluster into a directory
 ///
@@ -60,17 +61,17 @@ pub struct BackupArguments {
     credentials: Credentials,
 }
 
-pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, String> {
+pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, ToolError> {
     let (path, mut status) = (&arguments.directory, ToolStatus::Intact);
     if let Some(server) = &arguments.server {
         let new_directory = NewDirectory::require_empty(path)?;
         status = write(arguments, server).map_err(|reason| {
             new_directory.abandon();
-            format!("{reason}\nNo backup was written.")
+            reason.with_note("No backup was written.")
         })?;
     }
     if arguments.verify {
-        let source = Source::open(path)?;
+        let source = Source::open(path, &[])?;
         status = status.max(source.print_warnings());
         println!(
             "{} is intact: {} keys, {} function libraries.",
@@ -82,7 +83,7 @@ pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, String> {
     Ok(status)
 }
 
-fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, String> {
+fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, ToolError> {
     let path = &arguments.directory;
     let unfinished = UnfinishedBackup::begin(path).map_err(|error| with_path(path, error))?;
     let timeout = Duration::from_secs(arguments.timeout.into());

@@ -14,6 +14,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::base::clock;
 use crate::resp::write_command;
 use crate::tool::cluster::client::Client;
+use crate::tool::error::ToolError;
 
 /// A batch is sent when it has this size.
 const BATCH_BYTES: usize = 128 << 10;
@@ -32,7 +33,7 @@ fn is_temporary(error: &str) -> bool {
 }
 
 /// Runs a write. Repeats it while the server refuses it temporarily.
-pub(super) fn run_with_retries(client: &mut Client, command: &[&[u8]]) -> Result<(), String> {
+pub(super) fn run_with_retries(client: &mut Client, command: &[&[u8]]) -> Result<(), ToolError> {
     repeat_while_refused(client, |client| client.run_all(&[command]))
 }
 
@@ -40,15 +41,15 @@ pub(super) fn run_with_retries(client: &mut Client, command: &[&[u8]]) -> Result
 /// that is not temporary. `attempt` sends one command, and returns its reply.
 fn repeat_while_refused(
     client: &mut Client,
-    attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, String>,
-) -> Result<(), String> {
+    attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, ToolError>,
+) -> Result<(), ToolError> {
     let deadline_ms = clock::steady_ms() + RETRY_TIMEOUT_MS;
     loop {
         match attempt(client)?.pop() {
             Some(OwnedFrame::Error(error)) if is_temporary(&error) && clock::steady_ms() < deadline_ms => {
                 std::thread::sleep(RETRY_PAUSE);
             }
-            Some(OwnedFrame::Error(error)) => return Err(format!("{}: {error}", client.address())),
+            Some(OwnedFrame::Error(error)) => return Err(client.refusal(error)),
             _ => return Ok(()),
         }
     }
@@ -128,14 +129,14 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     /// Adds a command whose first argument is its key.
-    pub fn add(&mut self, client: &mut Client, db: u64, command: &[&[u8]]) -> Result<(), String> {
+    pub fn add(&mut self, client: &mut Client, db: u64, command: &[&[u8]]) -> Result<(), ToolError> {
         self.next.add(db, command);
         let is_full = self.next.bytes.len() >= BATCH_BYTES || self.next.commands.len() >= BATCH_COMMANDS_MAX;
         if is_full { self.send_next(client) } else { Ok(()) }
     }
 
     /// Returns when all commands have run.
-    pub fn finish(&mut self, client: &mut Client) -> Result<(), String> {
+    pub fn finish(&mut self, client: &mut Client) -> Result<(), ToolError> {
         self.send_next(client)?;
         self.complete_sent(client)
     }
@@ -148,16 +149,15 @@ impl Pipeline {
         contains(&self.broken, db, key)
     }
 
-    fn send_next(&mut self, client: &mut Client) -> Result<(), String> {
+    fn send_next(&mut self, client: &mut Client) -> Result<(), ToolError> {
         self.complete_sent(client)?;
         self.sent = std::mem::take(&mut self.next);
         client.send(&self.sent.bytes, self.sent.commands.len())
     }
 
-    fn complete_sent(&mut self, client: &mut Client) -> Result<(), String> {
+    fn complete_sent(&mut self, client: &mut Client) -> Result<(), ToolError> {
         let (sent, replies) = (std::mem::take(&mut self.sent), client.read_replies()?);
-        let refused =
-            sent.refused(&replies, &mut self.broken).map_err(|error| format!("{}: {error}", client.address()))?;
+        let refused = sent.refused(&replies, &mut self.broken).map_err(|text| client.refusal(text))?;
         // Each command is sent alone, because the server may refuse one command of a key and run the next.
         let mut selected_db = None;
         for Command { db, range, .. } in refused {

@@ -2,6 +2,7 @@
 //! Opening them reads and checks everything, so that a restore writes nothing from a damaged backup.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -11,12 +12,14 @@ use serde_json::Value;
 
 use super::manifest::{self, HashedFile, Manifest, Part};
 use super::with_path;
+use crate::base::glob;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 use crate::types::features::Feature;
 
 /// The list of nodes in a backup of redis-cli.
@@ -33,6 +36,8 @@ struct SourceFile {
 #[derive(Default)]
 pub(super) struct Source {
     files: Vec<SourceFile>,
+    /// If there are patterns, the source has only the matching keys, and neither functions nor indexes.
+    patterns: Vec<OsString>,
     pub key_count: u64,
     /// Number of the keys outside the slots of their file. Only redis-cli writes such keys, if slots move meanwhile.
     foreign_key_count: u64,
@@ -52,8 +57,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub fn open(path: &Path) -> Result<Source, String> {
-        let mut source = Source::default();
+    pub fn open(path: &Path, patterns: &[OsString]) -> Result<Source, ToolError> {
+        let mut source = Source { patterns: patterns.into(), ..Source::default() };
         for file in find_files(path)? {
             source.check(&file).map_err(|reason| with_path(&file.path, reason))?;
             source.files.push(file);
@@ -61,11 +66,16 @@ impl Source {
         Ok(source)
     }
 
-    fn check(&mut self, file: &SourceFile) -> Result<(), String> {
+    fn has_key(&self, key: &[u8]) -> bool {
+        let matches = |pattern: &OsString| glob::matches(pattern.as_encoded_bytes(), key, false);
+        self.patterns.is_empty() || self.patterns.iter().any(matches)
+    }
+
+    fn check(&mut self, file: &SourceFile) -> Result<(), ToolError> {
         let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
-        let (keys_before, foreign_before, mut empty_count) = (self.key_count, self.foreign_key_count, 0);
+        let (keys_before, foreign_before, mut unused_count) = (self.key_count, self.foreign_key_count, 0);
         let left_out_count = read_events(&mut input, file, |db, event| match event {
-            RdbEvent::Key(saved) => {
+            RdbEvent::Key(saved) if self.has_key(saved.key) => {
                 let slot = SlotId::of_key(saved.key);
                 self.key_count += 1;
                 self.foreign_key_count += u64::from(!file.slots.contains(slot));
@@ -77,10 +87,11 @@ impl Source {
                 }
                 Ok(())
             }
-            RdbEvent::EmptyKey(_) => {
-                empty_count += 1;
+            RdbEvent::Key(_) | RdbEvent::EmptyKey(_) => {
+                unused_count += 1;
                 Ok(())
             }
+            RdbEvent::CatalogItem(_) if !self.patterns.is_empty() => Ok(()),
             RdbEvent::CatalogItem(entry) if let Some(item) = Item::decode(entry) => {
                 self.indexes.entry(item.name()).or_insert(item);
                 Ok(())
@@ -94,15 +105,15 @@ impl Source {
         let Some(part) = &file.part else { return Ok(()) };
         io::copy(&mut input, &mut io::sink()).map_err(|error| error.to_string())?;
         if input.finish() != (part.bytes, part.sha256.clone()) {
-            Err(format!("its length or checksum differs from that in {}", manifest::FILE_NAME))
-        } else if self.key_count - keys_before + empty_count != part.keys || self.foreign_key_count != foreign_before {
-            Err(format!("its keys or slots differ from those in {}", manifest::FILE_NAME))
+            Err(format!("its length or checksum differs from that in {}", manifest::FILE_NAME).into())
+        } else if self.key_count - keys_before + unused_count != part.keys || self.foreign_key_count != foreign_before {
+            Err(format!("its keys or slots differ from those in {}", manifest::FILE_NAME).into())
         } else {
             Ok(())
         }
     }
 
-    fn add_library(&mut self, code: &[u8]) -> Result<(), String> {
+    fn add_library(&mut self, code: &[u8]) -> Result<(), ToolError> {
         let name = parse_library_header(code)?.name;
         if self.libraries.entry(name.clone()).or_insert_with(|| code.to_vec()) != code
             && !self.conflicts.contains(&name)
@@ -145,12 +156,16 @@ impl Source {
     }
 
     /// Calls `visit` with each key and its database. If a key is in two files, the copy of the owner comes last.
-    pub fn for_each_key(&self, mut visit: impl FnMut(u64, SavedKey<'_>) -> Result<(), String>) -> Result<(), String> {
+    pub fn for_each_key(
+        &self,
+        mut visit: impl FnMut(u64, SavedKey<'_>) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
         let passes: &[bool] = if self.may_repeat_keys() { &[false, true] } else { &[true] };
         for &wants_own in passes {
             for file in &self.files {
                 let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;
                 read_events(input, file, |db, event| match event {
+                    RdbEvent::Key(saved) if !self.has_key(saved.key) => Ok(()),
                     RdbEvent::Key(saved) if file.slots.contains(SlotId::of_key(saved.key)) == wants_own => {
                         visit(db, saved)
                     }
@@ -172,8 +187,8 @@ fn needed_feature(saved: SavedKey<'_>) -> Option<Feature> {
 fn read_events(
     input: impl Read,
     file: &SourceFile,
-    mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), String>,
-) -> Result<u64, String> {
+    mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), ToolError>,
+) -> Result<u64, ToolError> {
     let mut reader =
         RdbReader::new(input, RdbReadOptions::without_length_limit()).map_err(|error| error.to_string())?;
     let (mut db, mut importing, mut left_out_count) = (0, SlotSet::default(), 0);

@@ -11,6 +11,7 @@ use crate::rdb::convert::from_rdb_value;
 use crate::rdb::{RdbValue, SavedKey};
 use crate::store::{EntryRef, ValueType};
 use crate::tool::cluster::client::Client;
+use crate::tool::error::ToolError;
 use crate::types::rebuild::{emit_rebuild_commands, emit_restore, emit_string_in_parts};
 use crate::types::vector_set::LOAD_COMMAND;
 use crate::types::{series, sketch};
@@ -66,11 +67,12 @@ impl Abilities {
     }
 
     /// Fails if the server would refuse a command for this key. The error continues a sentence about the server.
-    pub fn check_key(&self, saved: SavedKey<'_>) -> Result<(), String> {
+    pub fn check_key(&self, saved: SavedKey<'_>) -> Result<(), ToolError> {
         let key = saved.key;
         let require = |bytes: usize, limit: Option<usize>, directive: &str| match limit {
             Some(limit) if bytes > limit => {
-                Err(format!("cannot take the key \"{}\". Raise its {directive} above {bytes}.", key.escape_ascii()))
+                Err(format!("cannot take the key \"{}\". Raise its {directive} above {bytes}.", key.escape_ascii())
+                    .into())
             }
             _ => Ok(()),
         };
@@ -83,7 +85,7 @@ impl Abilities {
         require(string_bytes, self.argument_bytes_max, ARGUMENT_DIRECTIVE)?;
         self.for_each_command(saved, |command| {
             if self.lacks(command[0]) {
-                return Err(format!("has no {}. Remove its rename-command.", command[0].escape_ascii()));
+                return Err(format!("has no {}. Remove its rename-command.", command[0].escape_ascii()).into());
             }
             command.iter().try_for_each(|word| require(word.len(), self.argument_bytes_max, ARGUMENT_DIRECTIVE))?;
             require(command.iter().map(|word| word.len()).sum(), self.request_bytes_max, REQUEST_DIRECTIVE)
@@ -94,8 +96,8 @@ impl Abilities {
     pub fn for_each_command(
         &self,
         SavedKey { key, value, expiry_ms, .. }: SavedKey<'_>,
-        mut visit: impl FnMut(&[&[u8]]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut visit: impl FnMut(&[&[u8]]) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
         let (entry, mut result) = (from_rdb_value(key, value, expiry_ms, 0), Ok(()));
         let emit = |command: &[&[u8]]| {
             if result.is_ok() {

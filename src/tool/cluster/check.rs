@@ -13,6 +13,7 @@ use super::write_error::WriteError;
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
 const LINK_DOWN_ADVICE: &str =
@@ -51,7 +52,7 @@ pub struct Findings {
 
 impl Findings {
     /// Examines the cluster of the node of `client`.
-    pub fn read(client: &mut Client, credentials: &Credentials) -> Result<Findings, String> {
+    pub fn read(client: &mut Client, credentials: &Credentials) -> Result<Findings, ToolError> {
         let first = examine(client, credentials)?;
         if first.problems.is_empty() || first.problems.iter().any(|problem| problem.remedy != Remedy::Wait) {
             return Ok(first);
@@ -67,7 +68,7 @@ impl Findings {
     }
 }
 
-pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, String> {
+pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let mut findings = Findings::read(&mut client, &node.credentials)?;
     findings.problems.extend(find_stray_keys(&view::read(&mut client)?, node));
@@ -94,7 +95,7 @@ fn find_stray_keys(nodes: &[NodeView], arguments: &NodeArguments) -> Vec<Problem
     in_parallel(&primaries, find).into_iter().flatten().collect()
 }
 
-fn examine(client: &mut Client, credentials: &Credentials) -> Result<Findings, String> {
+fn examine(client: &mut Client, credentials: &Credentials) -> Result<Findings, ToolError> {
     let nodes = view::read(client)?;
     let reports = view::read_reports(&nodes, credentials);
     let mut problems = find_problems(&nodes, &reports, client.address());
@@ -121,7 +122,7 @@ fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {
 }
 
 /// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
-fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any_node: &str) -> Vec<Problem> {
+fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], any_node: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |what: String, remedy: Remedy| problems.push(Problem { what, remedy });
     let voters = || nodes.iter().filter(|node| node.slot_count() > 0);
@@ -236,7 +237,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         }
         let refusal = primary.and_then(|(_, report)| report.as_ref().ok()?.refusal());
         match own {
-            Err(error) => report(error.clone(), act("Check that this node runs, and its port and password.")),
+            Err(error) => report(error.to_string(), act("Check that this node runs, and its port and password.")),
             Ok(own) if !node.has("myself") && owners(&own.view) != owners(nodes) => {
                 report(format!("{name} sees other owners of slots than {any_node}."), Remedy::Wait)
             }

@@ -24,6 +24,7 @@ use super::{Credentials, NodeArguments};
 use crate::base::clock;
 use crate::resp::write_command;
 use crate::tls::{self, BlockingStream};
+use crate::tool::error::ToolError;
 
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is tested after a pause of this length. The shortest `timeout` of a server is one second.
@@ -38,11 +39,6 @@ pub fn parse_address(text: &str) -> Result<String, Infallible> {
 /// Returns the host and the port of an address.
 pub fn split_address(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
-}
-
-/// Returns true for the error of a server that is loading its data.
-pub fn is_loading(error: &str) -> bool {
-    error.contains(": LOADING ")
 }
 
 /// Calls `work` for all items at the same time, each on its own thread. Returns the results in their order.
@@ -107,12 +103,12 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn connect(address: &str, credentials: &Credentials) -> Result<Client, String> {
+    pub fn connect(address: &str, credentials: &Credentials) -> Result<Client, ToolError> {
         Client::connect_within(address, credentials, REPLY_TIMEOUT)
     }
 
     /// Like [`Client::connect`], with another time limit for each reply.
-    pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
+    pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, ToolError> {
         let dialer = Dialer::new(credentials, timeout)?;
         let mut client = Client::new(address, Link::Network(dialer.open(address)?, dialer), Session::new(credentials));
         client.begin_session().map(|()| client)
@@ -140,13 +136,13 @@ impl Client {
     }
 
     /// Makes all later commands fail if the server has restarted meanwhile.
-    pub fn require_same_process(&mut self) -> Result<(), String> {
+    pub fn require_same_process(&mut self) -> Result<(), ToolError> {
         self.required_run_id = Some(Client::field(&self.text(&["INFO", "server"])?, "run_id"));
         Ok(())
     }
 
     /// Replaces the connection if it does not work any more.
-    fn ensure_connected(&mut self) -> Result<(), String> {
+    fn ensure_connected(&mut self) -> Result<(), ToolError> {
         let has_paused = self.unanswered_count == 0 && clock::steady_ms() >= self.sent_ms + PAUSE_MS;
         if matches!(self.link, Link::InProcess(_)) || self.state == LinkState::Open && !has_paused {
             return Ok(());
@@ -164,7 +160,7 @@ impl Client {
         if self.session.is_asking { self.exchange(&["ASKING"]).map(drop) } else { Ok(()) }
     }
 
-    fn reconnect(&mut self) -> Result<(), String> {
+    fn reconnect(&mut self) -> Result<(), ToolError> {
         let Link::Network(stream, dialer) = &mut self.link else { unreachable!("only a network link is replaced") };
         *stream = dialer.open(&self.address)?;
         self.received.clear();
@@ -172,16 +168,20 @@ impl Client {
         self.begin_session()?;
         let Some(run_id) = self.required_run_id.clone() else { return Ok(()) };
         let info = self.exchange(&["INFO", "server"])?.to_string().unwrap_or_default();
-        if Client::field(&info, "run_id") == run_id { Ok(()) } else { Err(format!("{} has restarted", self.address)) }
+        if Client::field(&info, "run_id") == run_id {
+            Ok(())
+        } else {
+            Err(format!("{} has restarted", self.address).into())
+        }
     }
 
-    fn begin_session(&mut self) -> Result<(), String> {
+    fn begin_session(&mut self) -> Result<(), ToolError> {
         let commands = self.session.commands().to_vec();
         commands.iter().try_for_each(|command| self.exchange(command).map(drop))
     }
 
     /// Like [`Client::run`], but uses the connection as it is.
-    fn exchange(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
+    fn exchange(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, ToolError> {
         self.write(&encode(command), 1)?;
         self.read_reply()
     }
@@ -200,17 +200,17 @@ impl Client {
     }
 
     /// Returns the IP address and the port of the server.
-    pub fn peer(&self) -> Result<SocketAddr, String> {
+    pub fn peer(&self) -> Result<SocketAddr, ToolError> {
         let Link::Network(stream, _) = &self.link else { unreachable!("only the tool asks for the address") };
-        stream.socket.peer_addr().map_err(|error| format!("{}: {error}", self.address))
+        stream.socket.peer_addr().map_err(|error| ToolError::connection(&self.address, &error))
     }
 
-    pub fn to_node(node: &NodeArguments) -> Result<Client, String> {
+    pub fn to_node(node: &NodeArguments) -> Result<Client, ToolError> {
         Client::connect(&node.node, &node.credentials)
     }
 
     /// Sends a command and returns its reply. An error reply is an `Err`.
-    pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
+    pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, ToolError> {
         self.ensure_connected()?;
         let reply = self.exchange(command);
         self.session.note(command, reply.is_ok());
@@ -218,40 +218,45 @@ impl Client {
     }
 
     /// Sends a command whose reply the caller reads from the returned socket.
-    pub fn send_last(mut self, command: &[&str]) -> Result<BlockingStream, String> {
+    pub fn send_last(mut self, command: &[&str]) -> Result<BlockingStream, ToolError> {
         self.send(&encode(command), 1)?;
         let Link::Network(stream, _) = self.link else { unreachable!("only the tool reads a socket itself") };
         Ok(stream)
     }
 
     /// Sends `count` encoded commands. A SELECT among them does not apply to a new connection.
-    pub fn send(&mut self, bytes: &[u8], count: usize) -> Result<(), String> {
+    pub fn send(&mut self, bytes: &[u8], count: usize) -> Result<(), ToolError> {
         self.ensure_connected()?;
         self.write(bytes, count)
     }
 
-    fn write(&mut self, bytes: &[u8], count: usize) -> Result<(), String> {
+    fn write(&mut self, bytes: &[u8], count: usize) -> Result<(), ToolError> {
         self.sent_ms = clock::steady_ms();
         self.unanswered_count += count;
         let written = self.link.write_all(bytes).inspect_err(|_| self.state = LinkState::Broken);
-        written.map_err(|error| format!("{}: {error}", self.address))
+        written.map_err(|error| ToolError::connection(&self.address, &error))
     }
 
     /// Returns the replies to all commands of [`Client::send`], also the error replies.
-    pub fn read_replies(&mut self) -> Result<Vec<OwnedFrame>, String> {
+    pub fn read_replies(&mut self) -> Result<Vec<OwnedFrame>, ToolError> {
         (0..self.unanswered_count).map(|_| self.read_frame()).collect()
     }
 
     /// Returns the next reply. An error reply is an `Err`.
-    fn read_reply(&mut self) -> Result<OwnedFrame, String> {
+    fn read_reply(&mut self) -> Result<OwnedFrame, ToolError> {
         match self.read_frame()? {
-            OwnedFrame::Error(error) => Err(format!("{}: {error}", self.address)),
+            OwnedFrame::Error(text) => Err(self.refusal(text)),
             reply => Ok(reply),
         }
     }
 
+    /// Returns the error for an error reply of this server.
+    pub fn refusal(&self, text: String) -> ToolError {
+        ToolError::Reply { address: self.address.clone(), text }
+    }
+
     /// Sends the commands together, and returns their replies, also the error replies.
-    pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<OwnedFrame>, String> {
+    pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<OwnedFrame>, ToolError> {
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| write_command(&mut bytes, command.as_ref()));
         self.send(&bytes, commands.len())?;
@@ -263,7 +268,7 @@ impl Client {
         commands.iter().map(AsRef::as_ref).map(read).collect()
     }
 
-    fn read_frame(&mut self) -> Result<OwnedFrame, String> {
+    fn read_frame(&mut self) -> Result<OwnedFrame, ToolError> {
         let frame = self.receive_frame().inspect(|_| self.unanswered_count -= 1);
         frame.map_err(|(state, error)| {
             self.state = state;
@@ -272,13 +277,15 @@ impl Client {
     }
 
     /// An error has the new state of the link.
-    fn receive_frame(&mut self) -> Result<OwnedFrame, (LinkState, String)> {
-        let broken = |error| (LinkState::Broken, error);
+    fn receive_frame(&mut self) -> Result<OwnedFrame, (LinkState, ToolError)> {
+        let broken = |reason: String| (LinkState::Broken, reason.into());
         let address = &self.address;
         loop {
             let rest = &self.received[self.decoded_bytes..];
             if tls::is_alert(rest) {
                 return Err(broken(format!("{address} expects TLS. See the option --tls")));
+            } else if rest.starts_with(b"HTTP/") {
+                return Err((LinkState::Broken, ToolError::PagePort { address: address.clone() }));
             }
             if let Some((reply, length)) = decode(rest).map_err(|error| broken(format!("{address}: {error}")))? {
                 self.decoded_bytes += length;
@@ -292,15 +299,15 @@ impl Client {
                 Ok(0) => return Err(broken(format!("{address}: the connection was closed"))),
                 Ok(count) => self.received.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err((LinkState::Silent, format!("{address} does not answer")));
+                    return Err((LinkState::Silent, format!("{address} does not answer").into()));
                 }
-                Err(error) => return Err(broken(format!("{address}: {error}"))),
+                Err(error) => return Err((LinkState::Broken, ToolError::connection(address, &error))),
             }
         }
     }
 
     /// Like [`Client::run`], for a command that replies with text.
-    pub fn text(&mut self, command: &[&str]) -> Result<String, String> {
+    pub fn text(&mut self, command: &[&str]) -> Result<String, ToolError> {
         match self.run(command)? {
             OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes) => {
                 // Invalid UTF-8 is escaped, so that different names in INFO stay different.
@@ -309,7 +316,7 @@ impl Client {
                     .map(|part| format!("{}{}", part.valid(), part.invalid().escape_ascii()))
                     .collect())
             }
-            other => Err(format!("{}: unexpected reply {other:?}", self.address)),
+            other => Err(format!("{}: unexpected reply {other:?}", self.address).into()),
         }
     }
 

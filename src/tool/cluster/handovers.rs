@@ -8,6 +8,7 @@ use super::view::{self, NodeReport, NodeView};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::HANDOVER_MS_MAX;
+use crate::tool::error::ToolError;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StuckHandover {
@@ -33,7 +34,7 @@ impl StuckHandover {
 /// `reports` has an entry for each of `nodes`.
 pub(super) fn find_stuck(
     nodes: &[NodeView],
-    reports: &[Result<NodeReport, String>],
+    reports: &[Result<NodeReport, ToolError>],
     credentials: &Credentials,
 ) -> Vec<StuckHandover> {
     let working = nodes.iter().zip(reports).filter_map(|(node, report)| Some((node, report.as_ref().ok()?)));

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::tool::error::ToolError;
+
 /// Exit status of a program that Ctrl-C has ended, as shells report it.
 const EXIT_STATUS: i32 = 130;
 
@@ -41,7 +43,7 @@ impl Interrupt {
     }
 
     /// Fails if a signal has arrived.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), ToolError> {
         if self.is_requested.load(Ordering::Relaxed) { Err("interrupted".into()) } else { Ok(()) }
     }
 }

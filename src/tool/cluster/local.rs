@@ -22,6 +22,7 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::base::open_files::{self, Reserve};
 use crate::config::Config;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 use crate::tool::shell::shell_word;
 
 const HOST: &str = "127.0.0.1";
@@ -77,7 +78,7 @@ fn hint(subcommand: &str, dir: &Path) -> String {
 
 /// Fails if the limit of open files is too low for a cluster of `nodes` nodes. Warns if it reduces `maxclients`. The
 /// nodes inherit the limit of this process.
-fn check_open_files(nodes: usize) -> Result<(), String> {
+fn check_open_files(nodes: usize) -> Result<(), ToolError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = Reserve::for_workers(cores).limit_for(Config::default().maxclients);
     let limit = open_files::raise_limit(wanted);
@@ -90,7 +91,8 @@ fn check_open_files(nodes: usize) -> Result<(), String> {
         return Err(format!(
             "the limit of {limit} open files is too low for {nodes} nodes. \
              Raise the hard limit ('ulimit -Hn') to {wanted}"
-        ));
+        )
+        .into());
     }
     eprintln!(
         "Warning: the limit of {limit} open files reduces maxclients of each node to {connections}. For more clients, \
@@ -108,10 +110,10 @@ fn known_ports(dir: &Path) -> Vec<u16> {
 }
 
 /// Returns the path of cairn-server, which is in the same directory as this program.
-fn server_path() -> Result<PathBuf, String> {
+fn server_path() -> Result<PathBuf, ToolError> {
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let server = own.with_file_name("cairn-server");
-    if server.exists() { Ok(server) } else { Err(format!("{} is missing", server.display())) }
+    if server.exists() { Ok(server) } else { Err(format!("{} is missing", server.display()).into()) }
 }
 
 fn is_in_use(port: u16) -> bool {
@@ -120,7 +122,7 @@ fn is_in_use(port: u16) -> bool {
 
 /// Connects to the node with this port of the cluster in `dir`. Returns `None` if nothing uses the port. Fails if another
 /// program uses it.
-fn connect(port: u16, dir: &Path) -> Result<Option<Client>, String> {
+fn connect(port: u16, dir: &Path) -> Result<Option<Client>, ToolError> {
     let credentials = local_tls::credentials(dir);
     credentials.connector()?;
     let mut client = match Client::connect(&address(port), &credentials) {
@@ -135,11 +137,11 @@ fn connect(port: u16, dir: &Path) -> Result<Option<Client>, String> {
     if used_dir.is_some() && used_dir == fs::canonicalize(dir.join(port.to_string())).ok() {
         return Ok(client);
     }
-    Err(format!("another program uses the port {port}. Choose other ports with --port, and another --dir"))
+    Err(format!("another program uses the port {port}. Choose other ports with --port, and another --dir").into())
 }
 
 /// Stores `replica-acks` for the next starts, and sets it on the nodes that are running.
-fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), String> {
+fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), ToolError> {
     const NAME: &str = "replica-acks";
     let path = dir.join(DIRECTIVES_FILE);
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
@@ -158,7 +160,7 @@ fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), String>
     Ok(())
 }
 
-fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
+fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), ToolError> {
     let node_dir = &dir.join(port.to_string());
     directory::create(node_dir).map_err(|error| format!("{}: {error}", node_dir.display()))?;
     let mut command = Command::new(server);
@@ -195,7 +197,7 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
     let started = command.stdin(Stdio::null()).status().map_err(|error| format!("{}: {error}", server.display()))?;
     let log = node_dir.join("server.log");
     if !started.success() {
-        return Err(format!("the node on port {port} does not start. See {}", log.display()));
+        return Err(format!("the node on port {port} does not start. See {}", log.display()).into());
     }
     wait(&format!("the start of the node on port {port} (see {})", log.display()), || {
         Ok(connect(port, dir)?.is_some_and(|mut client| client.run(&["PING"]).is_ok()))
@@ -203,16 +205,16 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
 }
 
 /// Starts a new cluster. If the directory already has a cluster, starts only its nodes that are not running.
-pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
+pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
     let (server, dir) = (server_path()?, &arguments.dir);
     let known = known_ports(dir);
     if arguments.tls && !known.is_empty() && local_tls::files(dir).is_none() {
-        return Err(format!("{} has a cluster without TLS. Choose another --dir", dir.display()));
+        return Err(format!("{} has a cluster without TLS. Choose another --dir", dir.display()).into());
     }
     let plan = match known.is_empty() {
         true => {
             if let Some(acks) = arguments.replica_acks.filter(|acks| *acks > arguments.replicas) {
-                return Err(format!("--replica-acks {acks} needs at least --replicas {acks}"));
+                return Err(format!("--replica-acks {acks} needs at least --replicas {acks}").into());
             }
             let count = arguments.primaries * (arguments.replicas + 1);
             let plan = Plan::new(arguments.port, count, arguments.primaries);
@@ -253,14 +255,18 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     started.and_then(|()| create(plan, dir, &interrupt)).map_err(|reason| {
         stop_all(dir, ports);
         let (up, dir) = (hint("up", dir), dir.display());
-        format!("{reason}\nThe nodes were stopped. `{up}` continues. To begin again, remove {dir}.")
+        reason.with_note(format!("The nodes were stopped. `{up}` continues. To begin again, remove {dir}."))
     })?;
     fs::remove_file(dir.join(PLAN_FILE)).map_err(failed)?;
     wait_for_nodes(dir, ports, || interrupt.check())
 }
 
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
-fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), String>) -> Result<ToolStatus, String> {
+fn wait_for_nodes(
+    dir: &Path,
+    ports: &[u16],
+    check: impl Fn() -> Result<(), ToolError>,
+) -> Result<ToolStatus, ToolError> {
     let (tool, down) = (tool(), hint("down", dir));
     let (mut members, mut page) = (Vec::new(), None);
     for port in ports {
@@ -315,12 +321,12 @@ fn page_url(node: &mut Client, dir: &Path) -> Option<String> {
 fn accepts_commands(node: &mut Client) -> bool {
     match node.run(&["EXISTS", "key"]) {
         Ok(_) => true,
-        Err(error) => error.contains("MOVED"),
+        Err(error) => error.code() == "MOVED",
     }
 }
 
 /// Connects the running nodes of a plan to a cluster. Skips the steps that an earlier attempt has done.
-fn create(plan: &Plan, dir: &Path, interrupt: &Interrupt) -> Result<(), String> {
+fn create(plan: &Plan, dir: &Path, interrupt: &Interrupt) -> Result<(), ToolError> {
     let (ports, primaries) = (&plan.ports, plan.primaries);
     let mut clients = ports
         .iter()
@@ -369,17 +375,18 @@ fn create(plan: &Plan, dir: &Path, interrupt: &Interrupt) -> Result<(), String> 
     Ok(())
 }
 
-pub fn down(dir: &Path) -> Result<ToolStatus, String> {
+pub fn down(dir: &Path) -> Result<ToolStatus, ToolError> {
     let ports = known_ports(dir);
     if ports.is_empty() {
-        return Err(format!("{} has no nodes", dir.display()));
+        return Err(format!("{} has no nodes", dir.display()).into());
     }
     let count = stop_all(dir, &ports);
     println!("{count} nodes were stopped. `{}` starts them again.", hint("up", dir));
     match ports.iter().find(|port| is_in_use(**port)) {
         Some(port) => Err(format!(
             "the port {port} is still in use: by another program, or by a node whose password is not in REDISCLI_AUTH"
-        )),
+        )
+        .into()),
         None => Ok(ToolStatus::Intact),
     }
 }
@@ -416,6 +423,6 @@ mod tests {
     #[test]
     fn the_hint_for_a_missing_cluster_names_the_directory() {
         let error = wait_for_nodes(Path::new("a b"), &[], || Ok(())).err().unwrap();
-        assert!(error.contains(&format!("`{} down --dir 'a b'`", tool())), "{error}");
+        assert!(error.to_string().contains(&format!("`{} down --dir 'a b'`", tool())), "{error}");
     }
 }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::client::{Client, is_loading};
+use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
 use super::{Credentials, NodeArguments, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 
 const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// Time for a new node to open its port.
@@ -16,11 +17,11 @@ const START_TIMEOUT_MS: u64 = 5000;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Waits until `is_done` returns true.
-pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>) -> Result<(), String> {
+pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, ToolError>) -> Result<(), ToolError> {
     let deadline_ms = clock::steady_ms() + JOIN_TIMEOUT_MS;
     while !is_done()? {
         if clock::steady_ms() > deadline_ms {
-            return Err(format!("{what} takes more than {} seconds", JOIN_TIMEOUT_MS / 1000));
+            return Err(format!("{what} takes more than {} seconds", JOIN_TIMEOUT_MS / 1000).into());
         }
         std::thread::sleep(POLL);
     }
@@ -28,10 +29,10 @@ pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>
 }
 
 /// Repeats a request while the server is loading its data.
-fn when_loaded<T>(mut request: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+fn when_loaded<T>(mut request: impl FnMut() -> Result<T, ToolError>) -> Result<T, ToolError> {
     let mut result = request();
     wait("loading the data of the node", || {
-        let is_repeated = result.as_ref().is_err_and(|error| is_loading(error));
+        let is_repeated = result.as_ref().is_err_and(|error| error.code() == "LOADING");
         if is_repeated {
             result = request();
         }
@@ -41,11 +42,13 @@ fn when_loaded<T>(mut request: impl FnMut() -> Result<T, String>) -> Result<T, S
 }
 
 /// A script may have started the node a moment ago.
-fn connect_to_new_node(address: &str, credentials: &Credentials) -> Result<Client, String> {
+fn connect_to_new_node(address: &str, credentials: &Credentials) -> Result<Client, ToolError> {
     let deadline_ms = clock::steady_ms() + START_TIMEOUT_MS;
     loop {
         match Client::connect(address, credentials) {
-            Err(error) if error.contains("Connection refused") && clock::steady_ms() < deadline_ms => {
+            Err(ToolError::Connection { kind: std::io::ErrorKind::ConnectionRefused, .. })
+                if clock::steady_ms() < deadline_ms =>
+            {
                 std::thread::sleep(POLL);
             }
             result => return result,
@@ -58,7 +61,7 @@ pub fn add(
     new_node: &str,
     replica_of: Option<&str>,
     must_rebalance: bool,
-) -> Result<ToolStatus, String> {
+) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let mut new = connect_to_new_node(new_node, &node.credentials)?;
     let mut members = view::read(&mut client)?;
@@ -73,7 +76,9 @@ pub fn add(
     if let Some(primary) = replica_of
         && !members.iter().any(|member| member.id == primary && member.has("master"))
     {
-        return Err(format!("{primary} is not the id of a working primary. See: cairn cluster status {}", node.node));
+        return Err(
+            format!("{primary} is not the id of a working primary. See: cairn cluster status {}", node.node).into()
+        );
     }
     // A replica gets the functions from its primary.
     if replica_of.is_none()
@@ -124,7 +129,7 @@ pub fn add(
     Ok(ToolStatus::Intact)
 }
 
-fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolStatus, String> {
+fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolStatus, ToolError> {
     wait("waiting until the new node serves clients", || {
         let (primaries, known) = (view::read_primaries(&node.node, &node.credentials)?, view::read(new)?);
         let knows_all = primaries.iter().all(|primary| known.iter().any(|node| node.id == primary.id));
@@ -133,7 +138,7 @@ fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolSt
     rebalance::rebalance(node, &Default::default())
 }
 
-fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), String> {
+fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), ToolError> {
     match from.run(&["FUNCTION", "LIST", "WITHCODE"]) {
         // The code is copied as text, because the servers may have different formats of FUNCTION DUMP.
         Ok(OwnedFrame::Array(libraries)) => libraries
@@ -141,7 +146,7 @@ fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), String> {
             .filter_map(library_code)
             .try_for_each(|code| to.run(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code]).map(drop)),
         // Redis 6 has no functions.
-        Err(error) if !error.contains("unknown command") => Err(error),
+        Err(error) if !error.reply().contains("unknown command") => Err(error),
         _ => Ok(()),
     }
 }
@@ -152,18 +157,18 @@ fn library_code(library: &OwnedFrame) -> Option<&[u8]> {
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,
 /// and the losing side would delete its keys.
-fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, String> {
+fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, ToolError> {
     let report = NodeReport::read(client)?;
     let [myself] = &report.view[..] else {
-        return Err(format!("{name} is already part of a cluster with {} nodes", report.view.len()));
+        return Err(format!("{name} is already part of a cluster with {} nodes", report.view.len()).into());
     };
     match (myself.slot_count(), report.key_count()) {
         (0, 0) => Ok(myself.clone()),
-        (slots, keys) => Err(format!("{name} is not empty: it has {slots} slots and {keys} keys")),
+        (slots, keys) => Err(format!("{name} is not empty: it has {slots} slots and {keys} keys").into()),
     }
 }
 
-pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
+pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let drained = match view::read(&mut client)?.into_iter().find(|known| known.id == id) {
         Some(drained) if drained.slot_count() > 0 => drained,
@@ -173,7 +178,7 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, St
             return Err(format!(
                 "{} has no slots now. To remove only this node, leave out --drain. To drain its shard, name the primary{primary}.",
                 former.address
-            ));
+            ).into());
         }
         _ => return remove(node, id),
     };
@@ -192,7 +197,7 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, St
     remove(node, id)
 }
 
-pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
+pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let nodes = when_loaded(|| view::read(&mut client))?;
     let removed = nodes.iter().find(|known| known.id == id).ok_or(format!("there is no node {id}"))?;
@@ -203,13 +208,13 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
             "{} has failed, and no other node has its {} slots. Start it or one of its replicas again: only they have the data.",
             lost.address,
             lost.slot_count()
-        ));
+        ).into());
     }
     if removed.slot_count() > 0 {
-        return Err(format!("{} has slots. To move them first, add --drain.", removed.address));
+        return Err(format!("{} has slots. To move them first, add --drain.", removed.address).into());
     }
     if let Some(replica) = nodes.iter().find(|known| known.primary.as_deref() == Some(id)) {
-        return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address));
+        return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address).into());
     }
     // Connect to all nodes first, so that an error changes nothing.
     let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
@@ -220,14 +225,16 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     if let Ok(mut client) = connect(removed) {
         when_loaded(|| match client.text(&["CLUSTER", "MYID"]) {
             Ok(found) if found == id => client.run(&["CLUSTER", "RESET", "HARD"]).map(drop),
-            Err(error) if is_loading(&error) => Err(error),
+            Err(error) if error.code() == "LOADING" => Err(error),
             _ => Ok(()),
         })?;
     }
     for mut client in others {
         // "Unknown node" counts as success: the node may have learned of the removal from another node.
         let forgotten = when_loaded(|| client.run(&["CLUSTER", "FORGET", id]));
-        forgotten.map(drop).or_else(|error| if error.contains("Unknown node") { Ok(()) } else { Err(error) })?;
+        forgotten
+            .map(drop)
+            .or_else(|error| if error.reply().contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
     println!("{} is no longer part of the cluster.", removed.address);
     Ok(ToolStatus::Intact)

@@ -23,6 +23,7 @@ use clap::{Args, Subcommand};
 
 pub use self::credentials::Credentials;
 use super::ToolStatus;
+use crate::tool::error::ToolError;
 
 /// Start, show, check and change clusters
 #[derive(Args)]
@@ -137,7 +138,7 @@ pub struct UpArguments {
     dir: PathBuf,
 }
 
-pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, String> {
+pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, ToolError> {
     match &arguments.command {
         ClusterCommand::Up(arguments) => local::up(arguments),
         ClusterCommand::Down { dir } => local::down(dir),

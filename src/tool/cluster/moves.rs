@@ -25,6 +25,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,7 +46,7 @@ struct Primary<'c> {
     credentials: &'c Credentials,
 }
 
-pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
+pub fn finish(node: &NodeArguments) -> Result<ToolStatus, ToolError> {
     let mut nodes = view::read(&mut Client::to_node(node)?)?;
     // A primary that was replaced need not answer.
     nodes.retain(|node| node.has("master") && (node.slot_count() > 0 || !node.is_silent()));
@@ -69,36 +70,38 @@ pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
     Ok(ToolStatus::Intact)
 }
 
-fn find_owner(primaries: &[Primary<'_>], slot: u16) -> Result<usize, String> {
+fn find_owner(primaries: &[Primary<'_>], slot: u16) -> Result<usize, ToolError> {
     let owners: Vec<usize> = (0..primaries.len()).filter(|at| primaries[*at].view.owns(slot)).collect();
     let [owner] = owners[..] else {
         return Err(format!(
             "the slot {slot} has {} owners. If that stays so, use redis-cli --cluster fix",
             owners.len()
-        ));
+        )
+        .into());
     };
     Ok(owner)
 }
 
 /// Tells the primaries with an outdated view who owns the slot. While Redis imports a slot, it ignores a failover
 /// of the source.
-fn announce_owner(primaries: &mut [Primary<'_>], slot: u16) -> Result<(), String> {
+fn announce_owner(primaries: &mut [Primary<'_>], slot: u16) -> Result<(), ToolError> {
     let id = primaries[find_owner(primaries, slot)?].view.id.clone();
     let is_outdated = |primary: &&mut Primary<'_>| !primary.known.iter().any(|node| node.id == id && node.owns(slot));
     primaries.iter_mut().filter(is_outdated).try_for_each(|primary| primary.set_slot(slot, &["NODE", &id]))
 }
 
 /// Returns the primary to which `source` moves the slot, or `source` if there is none.
-fn find_target(primaries: &[Primary<'_>], source: usize, slot: u16) -> Result<usize, String> {
+fn find_target(primaries: &[Primary<'_>], source: usize, slot: u16) -> Result<usize, ToolError> {
     let Some(id) = primaries[source].peer(slot, "->-") else { return Ok(source) };
     // After a failover of the target, Redis still names the old target.
     let successor = primaries[source].known.iter().find(|node| node.id == id).and_then(|node| node.primary.as_deref());
     let target = primaries.iter().position(|primary| primary.view.id == successor.unwrap_or(id));
-    target.ok_or(format!("its target {id} does not answer. Start it again, because it may have some of the keys"))
+    target
+        .ok_or(format!("its target {id} does not answer. Start it again, because it may have some of the keys").into())
 }
 
 /// Brings all keys of a slot to one primary, and returns its index.
-fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String> {
+fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, ToolError> {
     let old_owner = find_owner(primaries, slot)?;
     let new_owner = find_target(primaries, old_owner, slot)?;
     if let Ok([source, target]) = primaries.get_disjoint_mut([old_owner, new_owner]) {
@@ -123,18 +126,18 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
 }
 
 /// Moves a slot that `target` already imports.
-fn move_slot<'c>(source: &mut Primary<'c>, target: &mut Primary<'c>, slot: u16) -> Result<(), String> {
+fn move_slot<'c>(source: &mut Primary<'c>, target: &mut Primary<'c>, slot: u16) -> Result<(), ToolError> {
     let target_id = target.view.id.clone();
     source.set_slot(slot, &["MIGRATING", &target_id])?;
     source.move_keys(slot, target)?;
     target.set_slot(slot, &["NODE", &target_id])?;
     // If this was the last slot of the source, the source may already be a replica.
     let told = source.set_slot(slot, &["NODE", &target_id]);
-    told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })
+    told.or_else(|error| if error.reply().contains("only with masters") { Ok(()) } else { Err(error) })
 }
 
 /// Discards the keys that a primary has in the slots of other shards. No slot of the cluster may be open.
-pub fn discard_stray_keys(node: &NodeView, credentials: &Credentials) -> Result<(), String> {
+pub fn discard_stray_keys(node: &NodeView, credentials: &Credentials) -> Result<(), ToolError> {
     Primary::connect(node, credentials)?.discard_stray_keys()
 }
 
@@ -145,22 +148,24 @@ pub struct KeyMover<'c> {
 }
 
 impl<'c> KeyMover<'c> {
-    pub fn connect(source: &NodeView, target: &NodeView, credentials: &'c Credentials) -> Result<Self, String> {
+    pub fn connect(source: &NodeView, target: &NodeView, credentials: &'c Credentials) -> Result<Self, ToolError> {
         Ok(KeyMover { source: Primary::connect(source, credentials)?, target: Primary::connect(target, credentials)? })
     }
 
-    pub fn move_slot(&mut self, slot: u16) -> Result<(), String> {
+    pub fn move_slot(&mut self, slot: u16) -> Result<(), ToolError> {
         self.check_databases(slot)?;
-        let failed = |reason| format!("slot {slot}: {reason}\nThe slot may be open. Run: cairn cluster finish-moves");
+        let failed =
+            |error: ToolError| error.with_note(format!("The slot {slot} may be open. Run: cairn cluster finish-moves"));
         self.target.open_empty_slot(slot, &self.source.view.id).map_err(failed)?;
         move_slot(&mut self.source, &mut self.target, slot).map_err(failed)
     }
 
     /// Fails if the slot has keys in a database that the target lacks. Such a move could not be completed.
-    fn check_databases(&mut self, slot: u16) -> Result<(), String> {
+    fn check_databases(&mut self, slot: u16) -> Result<(), ToolError> {
         for db in self.source.databases_with(slot)? {
-            let refused =
-                |error| format!("{error}\nThe slot {slot} cannot move there: it has keys in the database {db}.");
+            let refused = |error: ToolError| {
+                error.with_note(format!("The slot {slot} cannot move there: it has keys in the database {db}."))
+            };
             self.target.client.run(&["SELECT", &db]).map_err(refused)?;
         }
         Ok(())
@@ -186,7 +191,7 @@ fn read_tls_cluster(client: &mut Client, node: &NodeView, ports: [Option<i64>; 2
 }
 
 impl<'c> Primary<'c> {
-    fn connect(node: &NodeView, credentials: &'c Credentials) -> Result<Primary<'c>, String> {
+    fn connect(node: &NodeView, credentials: &'c Credentials) -> Result<Primary<'c>, ToolError> {
         let mut client = Client::connect_within(&node.address, credentials, REPLY_TIMEOUT)?;
         let known = view::read(&mut client)?;
         let view = known.iter().find(|own| own.has("myself") && own.id == node.id).cloned();
@@ -197,7 +202,7 @@ impl<'c> Primary<'c> {
     }
 
     /// Returns true if this server also marks a slot as importing when no move is open.
-    fn guesses_imports(&mut self) -> Result<bool, String> {
+    fn guesses_imports(&mut self) -> Result<bool, ToolError> {
         let info = self.client.text(&["INFO", "server"])?;
         let version = Client::field(&info, "redis_version");
         let is_old = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt(REDIS_WITHOUT_GUESSED_IMPORTS);
@@ -209,12 +214,12 @@ impl<'c> Primary<'c> {
         self.view.moving.iter().find_map(|mark| mark.strip_prefix(&format!("{slot}{arrow}")))
     }
 
-    fn set_slot(&mut self, slot: u16, change: &[&str]) -> Result<(), String> {
+    fn set_slot(&mut self, slot: u16, change: &[&str]) -> Result<(), ToolError> {
         self.client.run(&[&["CLUSTER", "SETSLOT", &slot.to_string()], change].concat()).map(drop)
     }
 
     /// Returns the numbers of the databases in which the slot has keys.
-    fn databases_with(&mut self, slot: u16) -> Result<Vec<String>, String> {
+    fn databases_with(&mut self, slot: u16) -> Result<Vec<String>, ToolError> {
         let (info, mut found) = (self.client.text(&["INFO", "keyspace"])?, Vec::new());
         for db in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
             self.client.run(&["SELECT", db])?;
@@ -226,26 +231,27 @@ impl<'c> Primary<'c> {
     }
 
     /// Returns the next keys of a slot in the selected database. `previous` are the keys that the caller has just removed.
-    fn next_keys(&mut self, slot: u16, previous: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
+    fn next_keys(&mut self, slot: u16, previous: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
         let reply = self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?;
         let keys: Vec<Vec<u8>> = Client::items(&reply).iter().filter_map(OwnedFrame::as_bytes).map(Vec::from).collect();
         if !keys.is_empty() && keys == previous {
             let address = &self.view.address;
             return Err(format!(
                 "{address} keeps expired keys of slot {slot}. If it has import-mode on, end the import first."
-            ));
+            )
+            .into());
         }
         Ok(keys)
     }
 
     /// Begins to import a slot, and discards the keys that this node has in it. Redis 8 shows them only in an open slot.
-    fn open_empty_slot(&mut self, slot: u16, owner_id: &str) -> Result<(), String> {
+    fn open_empty_slot(&mut self, slot: u16, owner_id: &str) -> Result<(), ToolError> {
         self.set_slot(slot, &["IMPORTING", owner_id])?;
         // In an open slot, the remaining keys would count as moved. The first error is the one to report.
         self.discard_keys(slot).inspect_err(|_| drop(self.set_slot(slot, &["STABLE"])))
     }
 
-    fn discard_stray_keys(&mut self) -> Result<(), String> {
+    fn discard_stray_keys(&mut self) -> Result<(), ToolError> {
         let found = StrayKeys::read(&mut self.client)?;
         if found.count <= 0 {
             return Ok(());
@@ -260,7 +266,7 @@ impl<'c> Primary<'c> {
     }
 
     /// Saves the keys of an importing slot to the file, and removes them.
-    fn discard_keys(&mut self, slot: u16) -> Result<(), String> {
+    fn discard_keys(&mut self, slot: u16) -> Result<(), ToolError> {
         let mut count = 0;
         for db in &self.databases_with(slot)? {
             self.client.run(&["SELECT", db])?;
@@ -285,7 +291,7 @@ impl<'c> Primary<'c> {
     }
 
     /// Moves the keys of a slot in all databases. If both nodes have a key, the value of the owner stays.
-    fn move_keys(&mut self, slot: u16, to: &mut Self) -> Result<(), String> {
+    fn move_keys(&mut self, slot: u16, to: &mut Self) -> Result<(), ToolError> {
         let is_owner = self.view.owns(slot);
         for db in &self.databases_with(slot)? {
             self.client.run(&["SELECT", db])?;
@@ -299,15 +305,17 @@ impl<'c> Primary<'c> {
         Ok(())
     }
 
-    fn move_key(&mut self, db: &str, key: &[u8], to: &mut Self, is_owner: bool) -> Result<(), String> {
+    fn move_key(&mut self, db: &str, key: &[u8], to: &mut Self, is_owner: bool) -> Result<(), ToolError> {
         match self.migrate(db, key, to, false) {
-            Err(error) if error.contains("BUSYKEY") => {}
-            Err(error) if error.contains("Bad data format") || error.contains("DUMP payload version") => {
+            Err(error) if error.reply().contains("BUSYKEY") => {}
+            Err(error)
+                if error.reply().contains("Bad data format") || error.reply().contains("DUMP payload version") =>
+            {
                 let (key, address) = (key.escape_ascii(), &to.view.address);
                 return Err(format!(
                     "{error}\n{address} cannot hold the key \"{key}\" of the database {db}. First delete this key, or replace \
                      that node by a server that can hold it."
-                ));
+                ).into());
             }
             moved => return moved,
         }
@@ -323,29 +331,29 @@ impl<'c> Primary<'c> {
     }
 
     /// Returns the payload of a key, or `None` if this node does not have the key.
-    fn dump(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    fn dump(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, ToolError> {
         match self.ask("DUMP", key) {
             Ok(OwnedFrame::BulkString(payload)) => Ok(Some(payload)),
             // The source of a move redirects for a key that has expired, or that a client has deleted.
-            Err(error) if !error.contains(": ASK ") => Err(error),
+            Err(error) if error.code() != "ASK" => Err(error),
             Ok(_) | Err(_) => Ok(None),
         }
     }
 
     /// Saves the payload of a key to the file, with the expiry that the key has on this node.
-    fn save_copy(&mut self, db: &str, key: &[u8], payload: &[u8]) -> Result<(), String> {
+    fn save_copy(&mut self, db: &str, key: &[u8], payload: &[u8]) -> Result<(), ToolError> {
         // Redis 6 has no PEXPIRETIME. If the key is gone or the user may not ask, the copy gets no expiry.
         let left_ms = self.ask("PTTL", key).ok().and_then(|reply| u64::try_from(Client::integer(&reply)?).ok());
         copies::save(db, key, payload, left_ms.map(|left_ms| clock::unix_ms() + left_ms))
     }
 
     /// Runs a command on a key, even if this node only imports its slot.
-    fn ask(&mut self, command: &str, key: &[u8]) -> Result<OwnedFrame, String> {
+    fn ask(&mut self, command: &str, key: &[u8]) -> Result<OwnedFrame, ToolError> {
         self.client.run(&["ASKING"])?;
         self.client.run(&[command.as_bytes(), key])
     }
 
-    fn migrate(&mut self, db: &str, key: &[u8], to: &Self, replaces: bool) -> Result<(), String> {
+    fn migrate(&mut self, db: &str, key: &[u8], to: &Self, replaces: bool) -> Result<(), ToolError> {
         // `tls-cluster` decides the protocol of MIGRATE. This tool may use the other one.
         let (host, own_port) = split_address(&to.view.address);
         let port = self.migrates_with_tls.and_then(|has_tls| to.ports[usize::from(has_tls)]);

@@ -15,6 +15,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::command_keyspace::MEMORY_SAMPLES;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 
 pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
@@ -110,22 +111,23 @@ fn parse_slots(text: &str) -> Result<Box<SlotSet>, String> {
     Ok(slots)
 }
 
-fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
+fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, ToolError> {
     match (0..primaries.len()).filter(|at| primaries[*at].id.starts_with(id)).collect::<Vec<_>>()[..] {
         [at] => Ok(at),
         [] => Err(format!(
             "no working primary has the id {id}. After a failover, name its successor: see cairn cluster status"
-        )),
-        _ => Err(format!("the ids of several primaries begin with \"{id}\"")),
+        )
+        .into()),
+        _ => Err(format!("the ids of several primaries begin with \"{id}\"").into()),
     }
 }
 
 /// Returns the value of a metric for each slot of a primary.
-pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, ToolError> {
     read_metric_with(&mut Client::connect(&primary.address, credentials)?, primary, metric)
 }
 
-fn read_metric_with(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+fn read_metric_with(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, ToolError> {
     match read_in_large_requests(client, primary, metric) {
         // A server closes the connection if a reply exceeds `client-output-buffer-limit`.
         Err(_) if client.is_broken() => read_in_small_requests(client, primary, metric),
@@ -138,7 +140,7 @@ pub fn read_slot_sizes(
     primary: &NodeView,
     credentials: &Credentials,
     exact: &SlotSet,
-) -> Result<HashMap<u16, u64>, String> {
+) -> Result<HashMap<u16, u64>, ToolError> {
     let (metric, mut client) = ("memory-bytes", Client::connect(&primary.address, credentials)?);
     let mut sizes: HashMap<u16, u64> = read_metric_with(&mut client, primary, metric)?.into_iter().collect();
     for (slot, key_count) in read_metric_with(&mut client, primary, "key-count")? {
@@ -153,7 +155,7 @@ pub fn read_slot_sizes(
     Ok(sizes)
 }
 
-fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, ToolError> {
     let read_all = |client: &mut Client, metric: &str| read_rows(client, primary, metric, &["ORDERBY", metric]);
     if Some(metric) != Measure::Memory.metric() {
         return read_all(client, metric);
@@ -163,21 +165,21 @@ fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str)
         let [first, last] = range.map(|slot| slot.to_string());
         match read_rows(client, primary, metric, &["ORDERBY", metric, "SLOTSRANGE", &first, &last]) {
             // Redis and older versions of Cairn refuse SLOTSRANGE after ORDERBY.
-            Err(error) if error.contains("syntax error") => return read_all(client, metric),
+            Err(error) if error.reply().contains("syntax error") => return read_all(client, metric),
             part => rows.extend(part?),
         }
     }
     Ok(rows)
 }
 
-fn read_in_small_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+fn read_in_small_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, ToolError> {
     let mut rows = Vec::new();
     for slots in primary.slots().collect::<Vec<_>>().chunks(SLOTS_PER_SMALL_REQUEST) {
         let [first, last] = [slots[0], slots[slots.len() - 1]].map(|slot| slot.to_string());
         // With ORDERBY, Cairn reports the memory even if `cluster-slot-stats-enabled` is off.
         let words = ["ORDERBY", metric, "SLOTSRANGE", &first, &last];
         rows.extend(match read_rows(client, primary, metric, &words) {
-            Err(error) if error.contains("syntax error") => read_rows(client, primary, metric, &words[2..])?,
+            Err(error) if error.reply().contains("syntax error") => read_rows(client, primary, metric, &words[2..])?,
             part => part?,
         });
     }
@@ -208,11 +210,12 @@ fn read_rows(
     primary: &NodeView,
     metric: &str,
     options: &[&str],
-) -> Result<Vec<(u16, u64)>, String> {
+) -> Result<Vec<(u16, u64)>, ToolError> {
     let reply = client.run(&[&["CLUSTER", "SLOT-STATS"][..], options].concat());
     let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
-    let reply =
-        reply.map_err(|error| format!("{error}\nThe node does not report the {metric} of its slots.{advice}"))?;
+    let reply = reply.map_err(|error: ToolError| {
+        error.with_note(format!("The node does not report the {metric} of its slots.{advice}"))
+    })?;
     let row = |row: &OwnedFrame| {
         let [OwnedFrame::Integer(slot), fields] = Client::items(row) else { return None };
         let OwnedFrame::Integer(value) = Client::entry(fields, metric)? else { return None };
@@ -227,7 +230,7 @@ fn read_rows(
 }
 
 /// Returns the slots of each primary with their sizes.
-fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Result<Vec<Vec<(u16, u64)>>, String> {
+fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Result<Vec<Vec<(u16, u64)>>, ToolError> {
     let Some(metric) = by.metric() else {
         return Ok(primaries.iter().map(|primary| primary.slots().map(|slot| (slot, 1)).collect()).collect());
     };
@@ -247,7 +250,7 @@ fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Re
     Ok(sizes)
 }
 
-pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result<ToolStatus, String> {
+pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result<ToolStatus, ToolError> {
     let primaries = view::read_primaries(&node.node, &node.credentials)?;
     let mut weights = vec![1.0; primaries.len()];
     for (id, weight) in &arguments.weight {
@@ -257,7 +260,7 @@ pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result
 }
 
 /// Gives all slots of a primary to the other primaries with slots.
-pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
+pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     let primaries = view::read_primaries(&node.node, &node.credentials)?;
     // Weights that follow the present sizes move no slot between the other primaries.
     let weight = |primary: &NodeView| if primary.id == id { 0.0 } else { primary.slot_count() as f64 };
@@ -271,7 +274,7 @@ pub fn make_plan(
     credentials: &Credentials,
     by: Measure,
     tolerance_percent: u8,
-) -> Result<(Vec<Shard>, Plan), String> {
+) -> Result<(Vec<Shard>, Plan), ToolError> {
     if weights.iter().all(|weight| *weight == 0.0) {
         return Err("no primary is left for the slots".into());
     }
@@ -287,7 +290,7 @@ fn balance(
     primaries: &[NodeView],
     weights: &[f64],
     arguments: &RebalanceArguments,
-) -> Result<ToolStatus, String> {
+) -> Result<ToolStatus, ToolError> {
     let (shards, plan) = make_plan(primaries, weights, &node.credentials, arguments.by, arguments.threshold)?;
     let unit = arguments.by.unit();
     for ((primary, shard), after) in primaries.iter().zip(&shards).zip(&plan.sizes) {
@@ -304,11 +307,11 @@ fn balance(
     transfer::run(&plan.moves.iter().map(transfer).collect::<Vec<_>>(), &node.credentials, &arguments.pace)
 }
 
-pub fn reshard(node: &NodeArguments, arguments: &ReshardArguments) -> Result<ToolStatus, String> {
+pub fn reshard(node: &NodeArguments, arguments: &ReshardArguments) -> Result<ToolStatus, ToolError> {
     let primaries = view::read_primaries(&node.node, &node.credentials)?;
     let (target, wanted) = (&primaries[find_primary(&primaries, &arguments.to)?], &arguments.slots);
     if let Some(slot) = wanted.iter().find(|slot| !primaries.iter().any(|primary| primary.owns(slot.number()))) {
-        return Err(format!("the slot {} has no owner", slot.number()));
+        return Err(format!("the slot {} has no owner", slot.number()).into());
     }
     let sources = primaries.iter().filter(|source| source.id != target.id);
     let slots_of = |source: &NodeView| wanted.iter().filter(|slot| source.owns(slot.number())).collect();

@@ -14,6 +14,7 @@ use super::write_error::WriteError;
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 
 const REFRESH: Duration = Duration::from_secs(1);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -21,12 +22,12 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 const INDENT: &str = "  ";
 const ADDRESS_WIDTH_MIN: usize = 22;
 
-pub fn run(node: &NodeArguments, watch: bool, as_json: bool) -> Result<ToolStatus, String> {
+pub fn run(node: &NodeArguments, watch: bool, as_json: bool) -> Result<ToolStatus, ToolError> {
     let (mut addresses, credentials) = (vec![node.node.clone()], &node.credentials);
     credentials.connector()?;
     loop {
         let (info, nodes) = read_from_any(&addresses, credentials)
-            .map_err(|error| format!("{error}\nName a working node as HOST:PORT."))?;
+            .map_err(|error: ToolError| error.with_note("Name a working node as HOST:PORT."))?;
         addresses.splice(1.., nodes.iter().map(|node| node.address.clone()));
         let status = Status::read(&info, nodes, credentials);
         let before = if watch { CLEAR_SCREEN } else { "" };
@@ -40,19 +41,20 @@ pub fn run(node: &NodeArguments, watch: bool, as_json: bool) -> Result<ToolStatu
 }
 
 /// Returns CLUSTER INFO and the view of the first node that answers.
-fn read_from_any(addresses: &[String], credentials: &Credentials) -> Result<(String, Vec<NodeView>), String> {
+fn read_from_any(addresses: &[String], credentials: &Credentials) -> Result<(String, Vec<NodeView>), ToolError> {
     let read = |address: &String| {
         let mut client = Client::connect(address, credentials)?;
         Ok((client.text(&["CLUSTER", "INFO"])?, view::read(&mut client)?))
     };
-    read(&addresses[0]).or_else(|error: String| addresses[1..].iter().find_map(|other| read(other).ok()).ok_or(error))
+    read(&addresses[0])
+        .or_else(|error: ToolError| addresses[1..].iter().find_map(|other| read(other).ok()).ok_or(error))
 }
 
 struct Status {
     state: String,
     served_slots: usize,
     epoch: u64,
-    nodes: Vec<(NodeView, Result<NodeReport, String>)>,
+    nodes: Vec<(NodeView, Result<NodeReport, ToolError>)>,
     notes: Vec<String>,
 }
 
@@ -116,7 +118,7 @@ impl Status {
                 "keys": report.map(NodeReport::key_count),
                 "memory_bytes": report.map(|report| number(&report.info, "used_memory")),
                 "lag_bytes": report.and_then(|report| self.lag_bytes(node, report)),
-                "error": found.as_ref().err(),
+                "error": found.as_ref().err().map(ToolError::to_string),
             })
         });
         json!({

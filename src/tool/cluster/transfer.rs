@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::ProgressBar;
 
-use super::client::{Client, is_loading};
+use super::client::Client;
 use super::interrupt::Interrupt;
 use super::moves::stray_keys::StrayKeys;
 use super::view::{NodeReport, NodeView, is_valkey};
@@ -16,6 +16,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::protocol::migrate_words;
 use crate::tool::ToolStatus;
+use crate::tool::error::ToolError;
 use crate::tool::progress::progress_bar;
 
 /// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
@@ -41,7 +42,7 @@ pub struct Transfer<'v> {
 }
 
 /// Prints the transfers, and does them one after the other.
-pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -> Result<ToolStatus, String> {
+pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -> Result<ToolStatus, ToolError> {
     for Transfer { source, target, slots } in transfers {
         println!("Move {} slots from {} to {}", slots.len(), source.address, target.address);
     }
@@ -58,14 +59,14 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     let advice = if run.interrupt.check().is_err() { "Run" } else { "Remove the cause, and run" };
     drop(run);
     outcome.map_err(|reason| {
-        format!("{reason}\n{moved} of {total} slots have moved. {advice} the command again for the rest.")
+        reason.with_note(format!("{moved} of {total} slots have moved. {advice} the command again for the rest."))
     })?;
     println!("{total} slots have moved.");
     Ok(ToolStatus::Intact)
 }
 
 /// Moves all slots of `transfer` in one atomic move. Prints nothing, and catches no signals.
-pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), String> {
+pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), ToolError> {
     let [from, to] = [transfer.source, transfer.target].map(|node| Client::connect(&node.address, credentials));
     let (mut from, mut to) = (from?, to?);
     // A move with MIGRATE can save discarded keys to a file, and this function could not tell the user.
@@ -73,7 +74,9 @@ pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result
         return Err("These nodes must move slots key by key. Use: cairn cluster rebalance".into());
     }
     if StrayKeys::read(&mut to)?.count > 0 {
-        return Err(format!("{} has keys of other shards. Use: cairn cluster rebalance", transfer.target.address));
+        return Err(
+            format!("{} has keys of other shards. Use: cairn cluster rebalance", transfer.target.address).into()
+        );
     }
     require_working_replicas(&mut to, transfer.target)?;
     move_atomically(&mut from, transfer.target, &transfer.slots, &Interrupt::default())
@@ -89,7 +92,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn transfer(&mut self, Transfer { source, target, slots }: &Transfer<'_>) -> Result<(), String> {
+    fn transfer(&mut self, Transfer { source, target, slots }: &Transfer<'_>) -> Result<(), ToolError> {
         let [from, to] = [source, target].map(|node| Client::connect(&node.address, self.credentials));
         let (mut from, mut to, slots) = (from?, to?, slots.iter().collect::<Vec<SlotId>>());
         if !can_move_atomically(&mut from, &mut to)? {
@@ -115,7 +118,7 @@ impl Run<'_> {
         target: &mut Client,
         slots: &[SlotId],
         slots_max: usize,
-    ) -> Result<Vec<Vec<SlotId>>, String> {
+    ) -> Result<Vec<Vec<SlotId>>, ToolError> {
         let Some(cache_bytes) = read_cache_bytes(target)? else {
             return Ok(slots.chunks(slots_max).map(<[SlotId]>::to_vec).collect());
         };
@@ -130,7 +133,8 @@ impl Run<'_> {
                 let (slot, address) = (slot.number(), target.address());
                 return Err(format!(
                     "slot {slot} has about {bytes} bytes, but {address} has a maxmemory of {cache_bytes}"
-                ));
+                )
+                .into());
             }
             batch_bytes += bytes;
             let fits = bytes == 0 || batch_bytes <= cache_bytes / BATCHES_PER_CACHE;
@@ -146,7 +150,11 @@ impl Run<'_> {
     }
 
     /// Waits until the rate allows more slots, and calls `work`, which moves `count` of them.
-    fn run_batch(&mut self, count: usize, work: impl FnOnce(&Interrupt) -> Result<(), String>) -> Result<(), String> {
+    fn run_batch(
+        &mut self,
+        count: usize,
+        work: impl FnOnce(&Interrupt) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
         let due_ms = self.pace.max_rate.map_or(0, |rate| self.began_ms + self.moved as u64 * 1000 / u64::from(rate));
         self.interrupt.check()?;
         while clock::steady_ms() < due_ms {
@@ -161,7 +169,7 @@ impl Run<'_> {
 }
 
 /// Returns the `maxmemory` of a node if it evicts keys at this limit.
-fn read_cache_bytes(client: &mut Client) -> Result<Option<u64>, String> {
+fn read_cache_bytes(client: &mut Client) -> Result<Option<u64>, ToolError> {
     let info = client.text(&["INFO", "memory"])?;
     let evicts = Client::field(&info, "maxmemory_policy") != "noeviction";
     Ok(Client::field(&info, "maxmemory").parse::<u64>().ok().filter(|bytes| evicts && *bytes > 0))
@@ -169,22 +177,23 @@ fn read_cache_bytes(client: &mut Client) -> Result<Option<u64>, String> {
 
 /// A replica that misses a move would lose its keys if it took over. Cairn refuses such an atomic move itself, but
 /// Valkey and moves with MIGRATE do not.
-fn require_working_replicas(client: &mut Client, target: &NodeView) -> Result<(), String> {
+fn require_working_replicas(client: &mut Client, target: &NodeView) -> Result<(), ToolError> {
     let report = NodeReport::read(client)?;
     let replicas = || report.view.iter().filter(|node| node.primary.as_ref() == Some(&target.id));
     if let Some(refusal) = report.refusal().filter(|_| report.info.matches("state=online").count() < replicas().count())
     {
-        return Err(format!("a replica of the target {} is refused. {refusal}", target.address));
+        return Err(format!("a replica of the target {} is refused. {refusal}", target.address).into());
     }
     replicas().find(|replica| replica.is_silent()).map_or(Ok(()), |NodeView { id, address, .. }| {
         Err(format!(
             "the replica {address} of the target does not answer. Start it, or run: cairn cluster remove {id} {}",
             target.address
-        ))
+        )
+        .into())
     })
 }
 
-fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool, String> {
+fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool, ToolError> {
     if !has_atomic_moves(source)? || !has_atomic_moves(target)? {
         return Ok(false);
     }
@@ -195,17 +204,17 @@ fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool,
     Ok(!may_lose_writes)
 }
 
-fn has_several_databases(client: &mut Client) -> Result<bool, String> {
+fn has_several_databases(client: &mut Client) -> Result<bool, ToolError> {
     match client.run(&["SELECT", "1"]) {
         Ok(_) => client.run(&["SELECT", "0"]).map(|_| true),
         // After another error, such as NOPERM, the database may exist.
-        Err(error) => Ok(!error.contains("out of range")),
+        Err(error) => Ok(!error.reply().contains("out of range")),
     }
 }
 
-fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
+fn has_atomic_moves(client: &mut Client) -> Result<bool, ToolError> {
     match client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
-        Err(error) if error.to_ascii_lowercase().contains("unknown subcommand") => Ok(false),
+        Err(error) if error.reply().to_ascii_lowercase().contains("unknown subcommand") => Ok(false),
         reply => reply.map(|_| true),
     }
 }
@@ -216,13 +225,13 @@ fn move_atomically(
     target: &NodeView,
     slots: &SlotSet,
     interrupt: &Interrupt,
-) -> Result<(), String> {
+) -> Result<(), ToolError> {
     source.run(&migrate_words(slots, &target.id))?;
     let (ranges, mut is_cancelled) = (slots.range_text(), false);
     loop {
         let moves = match source.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
             // A source that has lost its last slot becomes a replica.
-            Err(error) if is_loading(&error) => {
+            Err(error) if error.code() == "LOADING" => {
                 interrupt.check()?;
                 std::thread::sleep(POLL);
                 continue;
@@ -236,7 +245,7 @@ fn move_atomically(
             "success" => return Ok(()),
             "failed" => {
                 let reason = Client::entry_text(own, "message");
-                return Err(format!("the move to {} has failed: {}", target.address, reason.escape_debug()));
+                return Err(format!("the move to {} has failed: {}", target.address, reason.escape_debug()).into());
             }
             "cancelled" => return interrupt.check().and(Err("the move was cancelled".into())),
             _ => std::thread::sleep(POLL),

@@ -6,6 +6,7 @@ use super::Credentials;
 use super::client::{Client, in_parallel, split_address};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::tool::error::ToolError;
 use crate::types::features::Feature;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -99,7 +100,7 @@ pub(super) fn parse_range(text: &str) -> Option<(u16, u16)> {
 }
 
 /// Asks a node for its view of the cluster.
-pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
+pub fn read(client: &mut Client) -> Result<Vec<NodeView>, ToolError> {
     let text = client.text(&["CLUSTER", "NODES"])?;
     let parse = |line| {
         let mut node = NodeView::parse(line).ok_or(format!("unexpected line of CLUSTER NODES: {line}"))?;
@@ -115,12 +116,12 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
 }
 
 /// Like [`read`]. Returns `None` if cluster mode is off on the server.
-pub fn read_if_cluster(client: &mut Client) -> Result<Option<Vec<NodeView>>, String> {
+pub fn read_if_cluster(client: &mut Client) -> Result<Option<Vec<NodeView>>, ToolError> {
     let is_cluster = Client::field(&client.text(&["INFO", "cluster"])?, "cluster_enabled") == "1";
     is_cluster.then(|| read(client)).transpose()
 }
 
-pub fn is_cluster_up(client: &mut Client) -> Result<bool, String> {
+pub fn is_cluster_up(client: &mut Client) -> Result<bool, ToolError> {
     Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
 }
 
@@ -151,7 +152,7 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
-    pub fn read(client: &mut Client) -> Result<NodeReport, String> {
+    pub fn read(client: &mut Client) -> Result<NodeReport, ToolError> {
         Ok(NodeReport { view: read(client)?, is_cluster_up: is_cluster_up(client)?, info: client.text(&["INFO"])? })
     }
 
@@ -186,14 +187,14 @@ impl NodeReport {
 }
 
 /// Returns the report of each node. Asks all nodes at the same time, because some may not answer.
-pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result<NodeReport, String>> {
+pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result<NodeReport, ToolError>> {
     in_parallel(nodes, |node| {
         NodeReport::read(&mut Client::connect_within(&node.address, credentials, REPORT_TIMEOUT)?)
     })
 }
 
 /// Returns what each working primary says about itself. Fails if a slot is open or has two owners.
-pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, String> {
+pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, ToolError> {
     let mut known = read(&mut Client::connect(address, credentials)?)?;
     known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
     known.sort_by_key(|known| (known.ranges.first().map_or(u16::MAX, |(first, _)| *first), known.id.clone()));
@@ -202,10 +203,12 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
         let own = report?.myself().filter(|own| own.id == known.id).cloned();
         let own = own.ok_or(format!("{} has another id now", known.address))?;
         if !own.moving.is_empty() {
-            return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {address}", known.address));
+            return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {address}", known.address).into());
         }
         if !own.slots().filter_map(SlotId::new).all(|slot| slots.insert(slot)) {
-            return Err(format!("two nodes claim the same slot. Try again, or run: cairn cluster check {address}"));
+            return Err(
+                format!("two nodes claim the same slot. Try again, or run: cairn cluster check {address}").into()
+            );
         }
         primaries.extend(own.has("master").then(|| NodeView { address: known.address.clone(), ..own.clone() }));
     }

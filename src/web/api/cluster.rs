@@ -15,6 +15,7 @@ use crate::tool::cluster::client::in_parallel;
 use crate::tool::cluster::rebalance::{self, Measure, TOLERANCE_PERCENT};
 use crate::tool::cluster::transfer::{self, Transfer};
 use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::error::ToolError;
 use crate::web::response::HttpError;
 use crate::web::visitor::Visitor;
 
@@ -37,13 +38,13 @@ pub(super) fn slot_sizes(visitor: &mut Visitor, input: &Value) -> Output {
     for found in in_parallel(&owners, |owner| rebalance::read_metric(owner, &visitor.credentials, metric)) {
         match found {
             Ok(rows) => rows.into_iter().for_each(|(slot, size)| sizes[usize::from(slot)] = Some(size)),
-            Err(reason) => errors.push(reason),
+            Err(reason) => errors.push(reason.to_string()),
         }
     }
     Ok(json!({ "sizes": sizes, "errors": errors }))
 }
 
-fn read_primaries(visitor: &mut Visitor) -> Result<Vec<NodeView>, String> {
+fn read_primaries(visitor: &mut Visitor) -> Result<Vec<NodeView>, ToolError> {
     let nodes = view::read(&mut visitor.client)?;
     let myself = nodes.iter().find(|node| node.has("myself")).expect("a node lists itself");
     view::read_primaries(&myself.address, &visitor.credentials)

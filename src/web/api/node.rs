@@ -12,6 +12,7 @@ use crate::base::clock;
 use crate::base::quoting::quote_if_needed;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
+use crate::tool::error::ToolError;
 use crate::web::replies::item;
 use crate::web::response::HttpError;
 use crate::web::visitor::Visitor;
@@ -96,7 +97,7 @@ pub(super) fn large_keys(client: &mut Client, input: &Value) -> Output {
     loop {
         let reply = client.run(&["SCAN", &cursor, "COUNT", "200"])?;
         let [next, OwnedFrame::Array(keys)] = Client::items(&reply) else {
-            return Err(format!("{}: unexpected reply to SCAN", client.address()).into());
+            return Err(ToolError::Other(format!("{}: unexpected reply to SCAN", client.address())).into());
         };
         let commands: Vec<[&[u8]; 3]> =
             keys.iter().map(|key| [b"MEMORY".as_slice(), b"USAGE", key.as_bytes().unwrap_or_default()]).collect();

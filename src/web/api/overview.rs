@@ -9,14 +9,16 @@ use super::Output;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::cluster::write_error::WriteError;
+use crate::tool::error::ToolError;
 use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, move_outcome};
 use crate::web::visitor::Visitor;
 
 /// Time limit for the reply of a node. It is short, because the page waits for all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
-const SHOWN_FIELDS: [&str; 15] = [
+const SHOWN_FIELDS: [&str; 16] = [
     "aof_enabled",
+    "cairn_commit",
     "cairn_version",
     "connected_clients",
     "db",
@@ -49,7 +51,7 @@ pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
             let credentials = &visitor.credentials;
             let read = |node: &NodeView| match (node.has("myself"), node.has("fail")) {
                 (true, _) => Ok(own.clone()),
-                (_, true) => Err(format!("{} does not answer the other nodes", node.address)),
+                (_, true) => Err(format!("{} does not answer the other nodes", node.address).into()),
                 _ => read_figures(&mut Client::connect_within(&node.address, credentials, NODE_TIMEOUT)?, true),
             };
             let nodes = in_parallel(&nodes, |node| describe(node, read(node)));
@@ -62,7 +64,7 @@ pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
     Ok(overview)
 }
 
-fn describe(node: &NodeView, figures: Result<Value, String>) -> Value {
+fn describe(node: &NodeView, figures: Result<Value, ToolError>) -> Value {
     let mut described = json!({
         "id": node.id,
         "address": node.address,
@@ -72,12 +74,12 @@ fn describe(node: &NodeView, figures: Result<Value, String>) -> Value {
     });
     match figures {
         Ok(figures) => described["figures"] = figures,
-        Err(reason) => described["error"] = reason.into(),
+        Err(reason) => described["error"] = reason.to_string().into(),
     }
     described
 }
 
-fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, String> {
+fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, ToolError> {
     let text = client.text(&["INFO"])?;
     let is_shown = |name: &str| name == "used_memory" || SHOWN_FIELDS.iter().any(|start| name.starts_with(start));
     let fields = info_fields(&text).filter(|(name, _)| is_shown(name));

@@ -6,7 +6,8 @@ use super::exposition::{Exposition, Kind};
 use super::names::{metric_name, second_name};
 use crate::web::replies::{info_fields, item};
 
-const INSTANCE_LABELS: [&str; 11] = [
+const INSTANCE_LABELS: [&str; 12] = [
+    "cairn_commit",
     "cairn_version",
     "master_replid",
     "maxmemory_policy",

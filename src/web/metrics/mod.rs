@@ -14,6 +14,7 @@ use self::info::Info;
 use super::replies::{self, CommandHistogram, MOVE_OUTCOMES, entry_number, move_outcome};
 use crate::engine::Engine;
 use crate::tool::cluster::client::Client;
+use crate::tool::error::ToolError;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -24,7 +25,7 @@ pub fn of_info(text: &str) -> String {
     out.finish()
 }
 
-pub(super) fn scrape(client: &mut Client, engine: &Engine) -> Result<String, String> {
+pub(super) fn scrape(client: &mut Client, engine: &Engine) -> Result<String, ToolError> {
     let text = client.text(&["INFO", "all"])?;
     let (info, mut out) = (Info::parse(&text), Exposition::default());
     info.add_to(&mut out);

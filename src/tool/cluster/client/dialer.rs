@@ -9,6 +9,7 @@ use super::split_address;
 use crate::base::open_files;
 use crate::tls::{BlockingStream, TlsConnector};
 use crate::tool::cluster::Credentials;
+use crate::tool::error::ToolError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -20,18 +21,18 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    pub fn new(credentials: &Credentials, timeout: Duration) -> Result<Dialer, String> {
+    pub fn new(credentials: &Credentials, timeout: Duration) -> Result<Dialer, ToolError> {
         Ok(Dialer { tls: credentials.connector()?, forbids_loopback: credentials.forbids_loopback, timeout })
     }
 
-    pub fn open(&self, address: &str) -> Result<BlockingStream, String> {
-        let failed = |error: io::Error| format!("{address}: {error}");
+    pub fn open(&self, address: &str) -> Result<BlockingStream, ToolError> {
+        let failed = |error: io::Error| ToolError::connection(address, &error);
         let stream = open_stream(address, self.timeout).map_err(failed)?;
         if open_files::is_protected(stream.as_raw_fd()) {
             return Err(failed(io::Error::from_raw_os_error(libc::EMFILE)));
         }
         if self.forbids_loopback && stream.local_addr().map_err(failed)?.ip().to_canonical().is_loopback() {
-            return Err(format!("{address} can be reached only from its own machine"));
+            return Err(format!("{address} can be reached only from its own machine").into());
         }
         stream.set_read_timeout(Some(self.timeout)).map_err(failed)?;
         stream.set_write_timeout(Some(self.timeout)).map_err(failed)?;

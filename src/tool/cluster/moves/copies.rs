@@ -9,6 +9,7 @@ use crate::base::directory;
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::resp::write_command;
+use crate::tool::error::ToolError;
 use crate::types::digest;
 
 /// Name of a file in the working directory. It has a SELECT and a RESTORE for each discarded copy.
@@ -27,20 +28,20 @@ fn digest_of(payload: &[u8]) -> Option<Digest> {
 }
 
 /// Appends a copy to the file. It is on the disk after [`sync`]. `expiry_ms` is a Unix time.
-pub fn save(db: &str, key: &[u8], payload: &[u8], expiry_ms: Option<u64>) -> Result<(), String> {
+pub fn save(db: &str, key: &[u8], payload: &[u8], expiry_ms: Option<u64>) -> Result<(), ToolError> {
     let (mut commands, expiry) = (Vec::new(), expiry_ms.unwrap_or(0).to_string());
     write_command(&mut commands, &["SELECT", db]);
     write_command(&mut commands, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
     with_file(|file| file.write_all(&commands))
 }
 
-pub fn sync() -> Result<(), String> {
+pub fn sync() -> Result<(), ToolError> {
     with_file(|file| file.sync_data().and_then(|()| directory::sync_name(COPIES_FILE.as_ref())))
 }
 
-fn with_file(work: impl FnOnce(&mut std::fs::File) -> io::Result<()>) -> Result<(), String> {
+fn with_file(work: impl FnOnce(&mut std::fs::File) -> io::Result<()>) -> Result<(), ToolError> {
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(COPIES_FILE);
-    file.and_then(|mut file| work(&mut file)).map_err(|error| format!("{COPIES_FILE}: {error}"))
+    file.and_then(|mut file| work(&mut file)).map_err(|error| format!("{COPIES_FILE}: {error}").into())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::error::ToolError;
 
 /// Number of slots in one request. With more, the replies could exceed a low `client-output-buffer-limit`.
 const SLOTS_PER_REQUEST: usize = 256;
@@ -24,7 +25,7 @@ impl StrayKeys {
     /// Counts the stray keys of a server.
     ///
     /// Finds nothing on Cairn, on a replica, during an atomic move, and if the user may not count keys.
-    pub fn read(client: &mut Client) -> Result<StrayKeys, String> {
+    pub fn read(client: &mut Client) -> Result<StrayKeys, ToolError> {
         let info = client.text(&["INFO"])?;
         if view::is_cairn(&info) || view::key_count(&info) == 0 || Client::field(&info, "role") != "master" {
             return Ok(StrayKeys::default());
@@ -62,7 +63,7 @@ impl StrayKeys {
     }
 
     /// Returns those of the slots of `owner` that have the keys. These slots must be closed on the node of `client`.
-    pub fn slots_of(&self, owner: &NodeView, client: &mut Client) -> Result<SlotSet, String> {
+    pub fn slots_of(&self, owner: &NodeView, client: &mut Client) -> Result<SlotSet, ToolError> {
         if !self.slots.is_empty() {
             return Ok(self.slots.common(&owner.slot_set()));
         }
@@ -95,7 +96,7 @@ fn has_running_move(client: &mut Client) -> bool {
 }
 
 /// Returns the slots that a node owns or has open.
-fn read_slots(client: &mut Client) -> Result<SlotSet, String> {
+fn read_slots(client: &mut Client) -> Result<SlotSet, ToolError> {
     let myself = view::read(client)?.into_iter().filter(|node| node.has("myself"));
     Ok(myself.flat_map(|node| node.slot_set().iter().chain(node.open_slots().iter()).collect::<Vec<_>>()).collect())
 }
@@ -104,7 +105,7 @@ fn read_slots(client: &mut Client) -> Result<SlotSet, String> {
 fn run_transaction(
     client: &mut Client,
     lines: impl Iterator<Item = String>,
-) -> Result<Option<Vec<OwnedFrame>>, String> {
+) -> Result<Option<Vec<OwnedFrame>>, ToolError> {
     let lines: Vec<String> = ["MULTI".to_owned()].into_iter().chain(lines).chain(["EXEC".to_owned()]).collect();
     let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
     match client.run_all(&commands)?.pop() {
