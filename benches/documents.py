@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures JSON documents beside Redis 8.8 with RedisJSON, and prints the table of docs/json.md.
+"""Measures JSON documents beside Redis 8.8 with RedisJSON, and prints a table of docs/benchmarks.md.
 
     python3 benches/documents.py target/release/cairn-server MODULES    MODULES is a folder with rejson.so
 

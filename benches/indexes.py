@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures indexes beside Redis 8.8 with RediSearch, and prints the table of docs/search.md.
+"""Measures indexes beside Redis 8.8 with RediSearch, and prints tables of docs/benchmarks.md.
 
     python3 benches/indexes.py target/release/cairn-server MODULES    MODULES has rejson.so and redisearch.so
 

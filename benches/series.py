@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures time series beside Redis 8.8 with RedisTimeSeries, and prints the tables of docs/time-series.md.
+"""Measures time series beside Redis 8.8 with RedisTimeSeries, and prints tables of docs/benchmarks.md.
 
     python3 benches/series.py target/release/cairn-server MODULES    MODULES is a folder with redistimeseries.so
 

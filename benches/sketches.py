@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures filters and sketches beside Redis 8.8 with RedisBloom, and prints the tables of docs/sketches.md.
+"""Measures filters and sketches beside Redis 8.8 with RedisBloom, and prints tables of docs/benchmarks.md.
 
     python3 benches/sketches.py target/release/cairn-server MODULES    MODULES is a folder with redisbloom.so
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures vector search beside Redis 8.8, RediSearch and three libraries. Prints the tables of docs/vectors.md.
+"""Measures vector search beside Redis 8.8, RediSearch and three libraries. Prints tables of docs/benchmarks.md.
 
     benches/.work/venv/bin/python benches/vectors.py target/release/cairn-server MODULES    MODULES has redisearch.so
 

@@ -1,4 +1,4 @@
-"""Random JSON commands. They leave out the differences that docs/json.md lists."""
+"""Random JSON commands. They leave out the differences that docs/json-reference.md lists."""
 
 import json
 import math
