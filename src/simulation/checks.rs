@@ -38,7 +38,7 @@ pub struct SyncReasons {
     /// A transaction with REPLICAOF may have changed data that no stream has.
     pub has_left_stream: bool,
     pub has_changed_whole_database: bool,
-    /// A rule has written to another slot. A replica remembers this until its next full sync, so healing keeps it.
+    /// A rule has written to another slot. Healing keeps this while a server remembers it, which is until its next full sync.
     pub has_linked_slots: bool,
     pub failed_rewinds: u64,
     /// Number of starts and promotions of primaries.

@@ -10,7 +10,7 @@ from functools import partial
 from math import isclose, isnan
 from random import Random
 
-from series_values import AGGREGATORS, groups, rule, single, until_loss
+from series_values import AGGREGATORS, groups, returning, rule, single, until_loss
 from servers import Client, Server, follow, redis_with_series
 
 EDGES = """
@@ -121,7 +121,7 @@ def main():
     seed = int(*seed) if seed else Random().randrange(1 << 32)
     random, different = Random(seed), []
     makers = [lambda *_: re.split("; |\n", EDGES.strip())]
-    makers += 10 * [*15 * [single], *(partial(rule, aggregator=name) for name in AGGREGATORS), *3 * [groups]]
+    makers += 10 * [*15 * [single], *(partial(rule, aggregator=name) for name in AGGREGATORS), *3 * [groups, returning]]
     with redis_with_series(modules, *NO_DELAY) as redis, Server(binary, *NO_DELAY) as cairn:
         for protocol in (2, 3):
             clients = [Client(server.port, protocol) for server in (redis, cairn)]

@@ -9,7 +9,7 @@ The commands avoid the differences from Redis that crates/series/README.md lists
 
 import argparse
 import re
-from contextlib import suppress
+import sys
 from math import isnan
 from random import Random
 
@@ -83,10 +83,8 @@ def query(random, end, aggregators, samples=None, most=3):
             names[0] = "twa"
         if "twa" in names and has_outer_nan:
             names = [name for name in names if not name.startswith("count")]
-        alignment, duration = (
-            random.randrange(50) * (random.random() < 0.4),
-            random.randrange(1 + end // 25, 5 + end // 3),
-        )
+        alignment = random.randrange(50) * (random.random() < 0.4)
+        duration = random.randrange(1 + end // 25, 5 + end // 3)
         begins_in_short_bucket = max(words[0], min(samples)) < alignment % duration
         allows_empty = "twa" not in names or not (has_outer_nan or begins_in_short_bucket)
         words += ["ALIGN", alignment] * (alignment > 0)
@@ -100,7 +98,7 @@ def contradicts_itself(client, arguments):
     """Returns true if Redis gives other buckets in a reverse range than in the same forward range."""
     unlimited = re.sub(r"COUNT \d+ ", "", " ".join(arguments)).split()
     replies = (client.raw(name, "s", *unlimited) for name in ("TS.RANGE", "TS.REVRANGE"))
-    forward, backward = re.findall(rb":(\d+)", reply) for reply in replies
+    forward, backward = (re.findall(rb":(\d+)", reply) for reply in replies)
     return forward != backward[::-1]
 
 
@@ -149,8 +147,10 @@ def writes(random, client, count, kinds, has_nan, retention):
 
 
 def until_loss(lines):
-    with suppress(LostSample):
+    try:
         yield from lines
+    except LostSample:
+        print("Redis has lost a sample, so a conversation ends early", file=sys.stderr)
 
 
 def single(random, client):
@@ -187,6 +187,22 @@ def rule(random, client, aggregator):
     for _ in range(2):
         reverse, (start, stop, *options) = query(random, newest(client), REDUCERS)
         yield " ".join([f"{reverse}RANGE d", start, "9999" if reverse else stop, "LATEST", *options])
+
+
+def returning(random, client):
+    """Deletes the newest samples of a source, so that expired ones return. They fit into one chunk of Redis."""
+    yield from (f"CREATE s RETENTION {random.choice([15, 50])} DUPLICATE_POLICY SUM", "CREATE d")
+    yield from (f"CREATERULE s d AGGREGATION {random.choice([*REDUCERS[:-2], 'first', 'last'])} 10", "ADD s 1 1")
+    for _ in range(30):
+        last = newest(client)
+        yield random.choice(
+            [
+                *3 * [f"ADD s {last + random.choice([1, 3, 8, 60])} {value(random)}"],
+                f"ADD s {max(1, last - random.randrange(20))} {value(random)}",
+                f"DEL s {max(2, last - random.randrange(6))} 99999",
+            ]
+        )
+        yield from ("RANGE s 0 99999", "RANGE d 0 99999", "GET d LATEST")
 
 
 def groups(random, _):
@@ -236,6 +252,7 @@ def main():
     parser.add_argument("--count", type=int, default=100, help="the number of rounds; each has all aggregators")
     parser.add_argument("--seed", type=int, default=Random().randrange(1 << 32))
     arguments = parser.parse_args()
+    print(f"seed {arguments.seed}", file=sys.stderr)
     random = Random(arguments.seed)
     rules = [lambda random, client, name=name: rule(random, client, name) for name in AGGREGATORS]
     with redis_with_series(arguments.modules, "--rdbcompression", "no", "--save", "") as redis:

@@ -87,7 +87,7 @@ fn a_long_range_is_whole() {
 fn random_arguments_do_no_harm() {
     let words = "a a a b - + * 0 1 7 48 9223372036854775807 -1 nan l l=1 l!= l=(1,2) avg twa,last sum LABELS RETENTION \
         IGNORE ENCODING CHUNK_SIZE ON_DUPLICATE TIMESTAMP AGGREGATION ALIGN EMPTY BUCKETTIMESTAMP COUNT LATEST FILTER \
-        FILTER_BY_TS FILTER_BY_VALUE WITHLABELS SELECTED_LABELS GROUPBY REDUCE DEBUG ADD RULE SOURCE UPSERT REMOVE RESUME HEAD";
+        FILTER_BY_TS FILTER_BY_VALUE WITHLABELS SELECTED_LABELS GROUPBY REDUCE DEBUG ADD RULE SOURCE UPSERT REMOVE HEAD";
     let starts = "ADD a 5 1,ADD b,MADD a,INCRBY a 1,DEL a,ALTER a,CREATE c,CREATERULE a b,GET b,INFO a,RANGE a - +,\
         REVRANGE b 1 99,MRANGE - +,MRANGE - + FILTER l=1,MREVRANGE 0 9,MGET,QUERYINDEX,_EDIT a,_LOAD b";
     let (words, starts): (Vec<_>, Vec<_>) = (words.split(' ').collect(), starts.split(',').collect());
@@ -143,28 +143,21 @@ fn a_link_counts_while_both_keys_name_each_other() {
 #[test]
 fn a_delete_keeps_the_buckets_of_expired_samples() {
     let conversation = r#"
-        TS.CREATE means
-        TS.CREATERULE raw means AGGREGATION avg 10
         TS.ALTER raw RETENTION 50
         TS.MADD raw 1 1 raw 11 2 raw 1000 4
+        TS.RANGE raw - +                    => [[:1000 +4]]
         TS.DEL raw 1000 1000                => :1
-        TS.DEL raw 1000 1000                => :0
+        TS.RANGE raw - +                    => [[:1 +1] [:11 +2]]
         TS.RANGE sums - + LATEST            => [[:0 +1] [:10 +2]]
         TS.MADD raw 12 4 raw 18 8 raw 66 16
+        DEBUG RELOAD
         TS.DEL raw 60 +                     => :1
-        TS.DEL raw 60 +                     => :0
-        TS.RANGE raw - +                    => [[:18 +8]]
-        TS.MADD raw 19 16 raw 21 1
-        TS.RANGE sums - +                   => [[:0 +1] [:10 +30]]
-        TS.RANGE means - +                  => [[:0 +1] [:10 +16]]
+        TS.DEL raw 5 5                      => :0
+        TS.MADD raw 17 100 raw 21 1
+        TS.RANGE sums - +                   => [[:0 +1] [:10 +114]]
         TS.MADD sums 40 7 raw 60 1
         TS.DEL raw 60 60                    => :1
         TS.RANGE sums 20 +                  => [[:40 +7]]
-        TS.MADD raw 23 5 raw 73 1
-        TS.DEL raw 73 73                    => :1
-        TS.ADD raw 500 1
-        TS.DEL raw 500 500                  => :1
-        TS.RANGE means 20 +                 => [[:20 +3]]
         TS._EDIT raw UPSERT 55 aaaaaaaa     => +OK
         TS.ADD raw 22 2                     => :22
     "#;

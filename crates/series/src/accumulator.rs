@@ -59,19 +59,6 @@ impl Accumulator {
         Self { aggregator, has_samples: false, state }
     }
 
-    /// Returns the state of a bucket that has this value. Returns `None` if the value does not determine the state.
-    pub(crate) fn with_value(aggregator: Aggregator, value: f64) -> Option<Self> {
-        let state = match Self::new(aggregator).state {
-            State::Count(_) => State::Count(value),
-            State::Sum(_) => State::Sum(value),
-            State::First(_) => State::First(value),
-            State::Last(_) => State::Last(value),
-            State::Extremes { .. } if aggregator != Aggregator::Range => State::Extremes { min: value, max: value },
-            State::Extremes { .. } | State::Average { .. } | State::Moments { .. } | State::Curve(_) => return None,
-        };
-        Some(Self { aggregator, has_samples: true, state })
-    }
-
     pub(crate) fn uses_neighbors(&self) -> bool {
         self.aggregator == Aggregator::TimeWeightedAverage
     }

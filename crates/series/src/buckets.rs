@@ -39,7 +39,7 @@ impl Buckets {
     }
 
     /// Returns the bucket that contains the timestamp.
-    pub(crate) fn around(self, timestamp: u64) -> Range<u64> {
+    pub fn around(self, timestamp: u64) -> Range<u64> {
         self.get(self.index_of(timestamp))
     }
 

@@ -2,9 +2,6 @@
 //!
 //! The bucket of the newest sample is *open*: the rule keeps its running state, and the destination lacks it.
 //! A sample in a later bucket closes it. After a late sample or a delete, the rule computes the affected buckets again.
-//!
-//! A delete of the newest samples opens an earlier bucket again. If samples of this bucket have expired, only the
-//! destination has its whole value. The rule then *resumes* from this value.
 
 use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::sync::Arc;
@@ -60,7 +57,7 @@ impl Rule {
 
     /// Handles a sample that is newer than all others.
     pub(crate) fn after_append(&mut self, sample: Sample, changes: &mut Vec<Change>) {
-        if let Some(closed) = self.open.take_if(|open| !open.contains(&sample.timestamp)) {
+        if let Some(closed) = self.open.take_if(|open| sample.timestamp >= open.end) {
             if self.accumulator.has_samples {
                 let value = self.accumulator.value(closed.end, Some(sample));
                 changes.push(self.change(Edit::Upsert(Sample { timestamp: closed.start, value })));
@@ -101,24 +98,15 @@ impl Rule {
         if first < last && last < open {
             changes.push(self.change(self.recompute(&self.buckets.get(last), samples)));
         }
-        if (first..=last).contains(&old_open) {
+        if last >= old_open {
             // If the open bucket has lost all samples, an earlier bucket opens again.
             // The destination keeps what it has between this bucket and the span.
-            self.delete_buckets(open..old_open.min(open + 1), changes);
+            if open < old_open {
+                self.delete_buckets(open..open + 1, changes);
+            }
             self.delete_buckets(first.max(open + 1)..old_open, changes);
             self.reopen(samples);
         }
-    }
-
-    /// Gives a bucket the value that it had in the destination. No sample of the source may be in a later bucket.
-    pub(crate) fn resume(&mut self, finished: Sample) -> Change {
-        let resumed = Accumulator::with_value(self.aggregator(), finished.value);
-        self.open = resumed.as_ref().map(|_| self.buckets.around(finished.timestamp));
-        self.accumulator = resumed.unwrap_or_else(|| Accumulator::new(self.aggregator()));
-        self.change(match self.open {
-            Some(_) => Edit::Delete(finished.timestamp..=finished.timestamp),
-            None => Edit::Upsert(finished),
-        })
     }
 
     fn change(&self, edit: Edit) -> Change {

@@ -163,30 +163,9 @@ impl Series {
         Ok(deleted)
     }
 
-    /// Returns the newest bucket of a destination that a delete from `from` on leaves as it is.
-    pub fn bucket_before(&self, rule: &Rule, from: u64) -> Option<Sample> {
-        let is_bucket = |sample: &Sample| rule.buckets.around(sample.timestamp).start == sample.timestamp;
-        Finder::new(&self.samples).before(rule.buckets.around(from).start).filter(is_bucket)
-    }
-
-    /// Returns true if a rule would lose a part of a bucket after a delete of the newest samples. `finished` is the
-    /// [`Series::bucket_before`] of its destination, from before the delete.
-    pub fn must_resume(&self, rule: &Rule, finished: Sample) -> bool {
-        let bucket = rule.buckets.around(finished.timestamp);
-        let is_inside = |sample: Option<Sample>| sample.is_none_or(|sample| bucket.contains(&sample.timestamp));
-        // With a sample in an earlier bucket, no sample of this bucket has expired.
-        self.settings.retention_ms > 0
-            && is_inside(self.newest())
-            && is_inside(self.oldest())
-            && rule.latest() != Some(finished)
-    }
-
-    /// Lets a rule go on from a bucket of its destination. Fails unless [`Series::must_resume`] is true.
-    pub fn resume(&mut self, destination: &[u8], finished: Sample) -> Result<Change, Error> {
-        check(finished.timestamp <= TIMESTAMP_MAX)?;
-        let is_wanted = |rule: &Rule| rule.destination() == destination && self.must_resume(rule, finished);
-        let index = self.rules.iter().position(is_wanted).ok_or(Error::Invalid)?;
-        Ok(self.rules[index].resume(finished))
+    /// Returns the timestamp of the newest sample before a timestamp.
+    pub fn timestamp_before(&self, timestamp: u64) -> Option<u64> {
+        Finder::new(&self.samples).before(timestamp).map(|sample| sample.timestamp)
     }
 
     /// Applies the edit of a rule to its destination. It uses no rule, no IGNORE and no duplicate policy.
@@ -227,17 +206,21 @@ impl Series {
         }
         self.rules.reserve_exact(1);
         self.rules.push(Rule::new(destination, aggregator, buckets));
+        self.expire();
         Ok(())
     }
 
     /// Returns false if there is no rule for the destination.
     pub fn remove_rule(&mut self, destination: &[u8]) -> bool {
-        self.rules.extract_if(.., |rule| rule.destination() == destination).count() > 0
+        let old_count = self.rules.len();
+        self.retain_rules(|other| other != destination);
+        self.rules.len() < old_count
     }
 
     /// Removes the rules whose destination fails a test. It gets them in their order.
     pub fn retain_rules(&mut self, mut test: impl FnMut(&[u8]) -> bool) {
         self.rules.retain(|rule| test(rule.destination()));
+        self.expire();
     }
 
     /// Gives a rule a new destination, and removes another rule for that key. Returns false if `old` has no rule.
@@ -259,6 +242,6 @@ impl Series {
     }
 
     pub(crate) fn expire(&mut self) {
-        self.samples.expire(self.settings.retention_ms);
+        self.samples.expire(self.settings.retention_ms, !self.rules.is_empty());
     }
 }

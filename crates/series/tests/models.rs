@@ -228,6 +228,43 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
 }
 
 #[test]
+fn the_newest_expired_samples_of_a_source_return_in_each_stored_form() {
+    let mut random = Random::new();
+    for retention_ms in [20, 700, 9000] {
+        let mut series = Series::new(Settings { retention_ms, ..Settings::default() }).unwrap();
+        series.add_rule(b"sums", Aggregator::Sum, Buckets::new(1, 0).unwrap()).unwrap();
+        let mut model = BTreeMap::<u64, u64>::new();
+        let floor_of = |model: &BTreeMap<u64, u64>| model.keys().last().map_or(0, |it| it.saturating_sub(retention_ms));
+        for step in 1..=9000 {
+            let (newest, floor) = (model.keys().last().copied().unwrap_or(0), floor_of(&model));
+            let visible = floor + random.below(newest - floor + 1);
+            let action = random.below(400);
+            if action == 0 {
+                assert_eq!(series.delete(visible, newest).unwrap().sample_count, model.split_off(&visible).len());
+            } else {
+                let timestamp = if action < 9 { visible } else { newest + 1 + u64::from(action == 9) * 10_000 };
+                add(&mut series, timestamp, step as f64);
+                model.insert(timestamp, (step as f64).to_bits());
+            }
+            let floor = floor_of(&model);
+            if let Some((&oldest_kept, _)) = model.range(..floor).nth_back(1023) {
+                model = model.split_off(&oldest_kept);
+            }
+            if action == 0 || step % 300 == 0 {
+                assert!(all_bits(&series).into_iter().eq(model.range(floor..).map(|it| (*it.0, *it.1))));
+                let fields = fields_of(&series, b"key");
+                let copies =
+                    [rebuild(&series.head(), &parts_of(&series)).unwrap(), load(&fields, RDB_VERSION).unwrap()];
+                assert!(copies.iter().all(|copy| fields_of(copy, b"key") == fields));
+                series = copies[random.below(2) as usize].clone();
+            }
+        }
+        series.alter(Settings::default()).unwrap();
+        assert!(all_bits(&series).into_iter().eq(model));
+    }
+}
+
+#[test]
 fn a_loaded_series_goes_on_like_its_original() {
     let mut original = full_series(&mut Random::new(), Encoding::Compressed);
     let mut from_rdb = load(&fields_of(&original, b"key"), RDB_VERSION).unwrap();

@@ -97,7 +97,7 @@ fn check_fields(series: &Series, expected: &[&str], line_number: u32) -> Series 
 
     assert_eq!((series.settings(), series.source()), (loaded.settings(), loaded.source()), "line {line_number}");
     if !series.rules().is_empty() {
-        let [found, wanted] = [series, &loaded].map(|series| fields_of(series, b"key"));
+        let [found, wanted] = [series, &loaded].map(|series| fields_of(&without_expired(series), b"key"));
         let is_same = found.iter().zip(&wanted).all(|pair| match pair {
             (Stored::Double(one), Stored::Double(other)) => is_near_bits(*one, *other),
             (one, other) => one == other,
@@ -105,6 +105,16 @@ fn check_fields(series: &Series, expected: &[&str], line_number: u32) -> Series 
         assert!(is_same && found.len() == wanted.len(), "line {line_number}:\n{found:?}\n{wanted:?}");
     }
     loaded
+}
+
+/// Which expired samples Redis still has depends on its chunks.
+fn without_expired(series: &Series) -> Series {
+    let mut copy = series.clone();
+    copy.alter(Settings { retention_ms: 0, ..series.settings().clone() }).unwrap();
+    if let Some(last) = series.oldest().and_then(|oldest| oldest.timestamp.checked_sub(1)) {
+        copy.apply(&cairn_series::Edit::Delete(0..=last)).unwrap();
+    }
+    copy
 }
 
 #[derive(Default)]

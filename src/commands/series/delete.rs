@@ -1,8 +1,6 @@
 //! Deletes samples, and corrects the destinations of their rules.
 
-use std::sync::Arc;
-
-use cairn_series::{Aggregator, Error, Rule, Sample, Series};
+use cairn_series::{Aggregator, Error, Rule};
 
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -11,20 +9,8 @@ use super::{find, peek};
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
+use crate::resp::ReplyError;
 use crate::types::features::Feature;
-
-/// A valid rule before the delete.
-struct OldRule {
-    destination: Arc<[u8]>,
-    /// The start of the open bucket.
-    open: Option<u64>,
-    /// The newest bucket of the destination before the deleted span.
-    finished: Option<Sample>,
-}
-
-fn open_bucket(rule: &Rule) -> Option<u64> {
-    rule.latest().map(|open| open.timestamp)
-}
 
 /// TS.DEL key from to
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -33,50 +19,45 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let valid = Links::lock_valid(cx, key)?;
     reserve_log_space(cx, args, log_bytes)?;
     let series = find(cx, key)?;
-    let (rules, old_newest) = (series.rules().to_vec(), series.newest());
-    let expired: Vec<_> = rules.iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
+    let may_change = series.newest().is_some_and(|newest| from <= newest.timestamp);
+    let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
     if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
         return Err(Error::ExpiredBucket.into());
-    } else if !expired.is_empty() {
+    } else if !expired.is_empty() && may_change {
         // A rule without a destination must not prevent the delete.
         links::remove_broken(cx, key, &valid)?;
     }
-    let mut is_valid = valid.destination_test();
-    let describe = |rule: &Rule| OldRule {
-        destination: rule.destination().into(),
-        open: open_bucket(rule),
-        finished: peek(cx, rule.destination()).and_then(|destination| destination.bucket_before(rule, from)),
-    };
-    let old_rules: Vec<_> = rules.iter().filter(|rule| is_valid(rule.destination())).map(describe).collect();
-    let outcome = Operation::Delete(from, to).run(cx, key)?;
-    links::apply_changes(cx, key, outcome.changes, false)?;
-    let removes_newest = old_newest.is_some_and(|newest| (from..=to).contains(&newest.timestamp));
-    for old in &old_rules {
-        let series = find(cx, key)?;
-        let rule = series.rule(&old.destination).expect("a delete keeps the valid rules");
-        let finished = old.finished.filter(|finished| removes_newest && series.must_resume(rule, *finished));
-        if differs_in_redis(series, rule, old, removes_newest) {
-            cx.engine().on_newer_write(Feature::OwnWrites);
-        }
-        if let Some(finished) = finished {
-            let outcome = Operation::Resume(&old.destination, finished).run(cx, key)?;
-            links::apply_changes(cx, key, outcome.changes, false)?;
-        }
+    let mut count = 0;
+    if may_change {
+        count = delete(cx, key, (from, to), &valid)?;
+        add_replica_command(cx, args);
     }
-    add_replica_command(cx, args);
     cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.del", key);
-    cx.reply.unsigned(outcome.deleted_count as u64);
+    cx.reply.unsigned(count as u64);
     Ok(())
 }
 
-/// Returns true if Redis can give the rule another state for this delete. A replica with Redis then needs a full sync.
-/// The README of `cairn-series` lists the cases.
-fn differs_in_redis(series: &Series, rule: &Rule, old: &OldRule, removes_newest: bool) -> bool {
-    let shows_expired_samples = removes_newest && series.settings().retention_ms > 0;
-    let opens_other_bucket =
-        open_bucket(rule) != old.open && open_bucket(rule) != old.finished.map(|finished| finished.timestamp);
-    shows_expired_samples
-        || opens_other_bucket
-        || old.open.is_none()
-        || rule.aggregator() == Aggregator::TimeWeightedAverage
+/// Returns the number of deleted samples. If Redis can give a rule another state, its replicas get a full sync.
+/// The README of `cairn-series` lists these cases.
+fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) -> Result<usize, ReplyError> {
+    let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
+    let (series, mut is_valid) = (find(cx, key)?, valid.destination_test());
+    let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
+    let old_oldest = old_rules.first().and_then(|_| series.oldest());
+    let outcome = Operation::Delete(from, to).run(cx, key)?;
+    for old in &old_rules {
+        let series = find(cx, key)?;
+        let open = series.rule(old.destination()).and_then(open_bucket);
+        // Redis keeps other expired samples than Cairn.
+        let shows_expired = series.oldest().zip(old_oldest).is_some_and(|(new, old)| new.timestamp < old.timestamp);
+        // If its open bucket has lost all samples, Redis opens the newest bucket of the destination.
+        let first = old.buckets().around(from).start;
+        let finished = peek(cx, old.destination()).and_then(|destination| destination.timestamp_before(first));
+        let opens_other = open != open_bucket(old) && open != Some(first) && open != finished;
+        let is_known_to_differ = old.latest().is_none() || old.aggregator() == Aggregator::TimeWeightedAverage;
+        if shows_expired || opens_other || is_known_to_differ {
+            cx.engine().on_newer_write(Feature::OwnWrites);
+        }
+    }
+    links::apply_changes(cx, key, outcome.changes, false).map(|()| outcome.deleted_count)
 }

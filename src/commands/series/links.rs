@@ -24,9 +24,8 @@ use crate::resp::ReplyError;
 use crate::store::series::series_mut;
 use crate::store::{Entry, ValueType};
 
-/// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, resume a bucket, and remove
-/// the rule.
-const DELETE_OPERATIONS_MAX: usize = 8;
+/// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, and remove the rule.
+const DELETE_OPERATIONS_MAX: usize = 6;
 
 /// The keys that a series names.
 #[derive(Default)]
@@ -171,7 +170,7 @@ pub(super) fn remove_broken(cx: &mut Cx<'_>, key: &[u8], valid: &Links) -> Comma
 
 /// Returns the log space for [`remove_broken`], and for the changes of a delete.
 pub(super) fn removal_log_bytes(series: &Series, key: &[u8]) -> usize {
-    DELETE_OPERATIONS_MAX * rule_log_bytes(series) + (1 + 2 * series.rules().len()) * (LOG_BYTES + key.len())
+    DELETE_OPERATIONS_MAX * rule_log_bytes(series) + (1 + series.rules().len()) * (LOG_BYTES + key.len())
 }
 
 /// Adds a rule between two series. The caller has removed their broken links.

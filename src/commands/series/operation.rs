@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! TS._EDIT key ADD timestamp value policy | DELETE from to        in a source; the results of its rules are dropped
-//!              RESUME destination timestamp value                 the same
 //!              UPSERT timestamp value | REMOVE from to            in a destination
 //!              RULE destination aggregator duration alignment | UNRULE destination | RENAME destination new
 //!              SOURCE [key]
@@ -29,7 +28,6 @@ pub(super) const LOG_BYTES: usize = 192;
 pub(super) enum Operation<'a> {
     Add(Sample, DuplicatePolicy),
     Delete(u64, u64),
-    Resume(&'a [u8], Sample),
     Apply(Edit),
     AddRule(&'a [u8], Aggregator, Buckets),
     RemoveRule(&'a [u8]),
@@ -58,7 +56,6 @@ impl<'a> Operation<'a> {
                 Operation::Add(sample(timestamp, value)?, DuplicatePolicy::from_name(policy)?)
             }
             [b"DELETE", from, to] => Operation::Delete(parse_u64(from)?, parse_u64(to)?),
-            [b"RESUME", destination, timestamp, value] => Operation::Resume(destination, sample(timestamp, value)?),
             [b"UPSERT", timestamp, value] => Operation::Apply(Edit::Upsert(sample(timestamp, value)?)),
             [b"REMOVE", from, to] => {
                 let (from, to) = span(from, to).filter(|(from, to)| from <= to)?;
@@ -84,9 +81,6 @@ impl<'a> Operation<'a> {
                 visit(&[b"ADD", text(*timestamp).as_bytes(), &value.to_le_bytes(), policy.name().as_bytes()])
             }
             Operation::Delete(from, to) => visit(&[b"DELETE", text(*from).as_bytes(), text(*to).as_bytes()]),
-            Operation::Resume(destination, Sample { timestamp, value }) => {
-                visit(&[b"RESUME", destination, text(*timestamp).as_bytes(), &value.to_le_bytes()])
-            }
             Operation::Apply(Edit::Upsert(Sample { timestamp, value })) => {
                 visit(&[b"UPSERT", text(*timestamp).as_bytes(), &value.to_le_bytes()])
             }
@@ -118,7 +112,6 @@ impl<'a> Operation<'a> {
                 let deleted = series.delete(from, to)?;
                 (outcome.deleted_count, outcome.changes) = (deleted.sample_count, deleted.changes);
             }
-            Operation::Resume(destination, finished) => outcome.changes.push(series.resume(destination, finished)?),
             Operation::Apply(ref edit) => series.apply(edit)?,
             Operation::AddRule(destination, aggregator, buckets) => {
                 series.add_rule(destination, aggregator, buckets)?

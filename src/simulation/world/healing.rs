@@ -1,5 +1,7 @@
 //! Repairs everything, and checks that the servers make progress.
 
+use std::sync::atomic::Ordering;
+
 use super::roles::Form;
 use super::{Durability, World};
 use crate::replication::link_to_primary::LinkFault;
@@ -42,7 +44,9 @@ impl World {
                 assert_eq!(position(id), position(self.primary), "machine {id} has another position than the primary");
                 self.checks.check_remaining_files(id, self.host(id).path());
             }
-            let has_linked_slots = self.checks.sync_reasons.has_linked_slots;
+            let remembers = |server: &Server| server.engine().replication.has_linked_writes.load(Ordering::Relaxed);
+            let has_linked_slots =
+                self.checks.sync_reasons.has_linked_slots && self.ids().filter_map(|id| self.server(id)).any(remembers);
             self.checks.sync_reasons = SyncReasons { has_linked_slots, ..SyncReasons::default() };
             return;
         }

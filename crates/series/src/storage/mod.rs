@@ -2,6 +2,7 @@
 
 mod block;
 mod column;
+mod expired;
 mod finder;
 mod run;
 mod samples;

@@ -3,11 +3,13 @@
 //! - Timestamps ascend through all chunks.
 //! - The tail has the newest sample. It is empty only if there are no samples.
 //! - Samples before the *floor* have expired. Only the first block can still hold some, and no method shows them.
+//! - If expired samples are kept, each one goes to [`Expired`] when it leaves its chunk.
 
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::block::BLOCK_MAX;
+use super::expired::{Expired, KEPT_MAX};
 use super::{Block, Run};
 use crate::{Direction, Error, Sample, TIMESTAMP_MAX, check};
 
@@ -28,6 +30,8 @@ pub(crate) struct Samples {
     blocks: VecDeque<Block>,
     tail: Vec<Sample>,
     floor: u64,
+    /// `None` if expired samples are dropped.
+    expired: Option<Box<Expired>>,
     /// Sums over all blocks.
     sealed_count: usize,
     sealed_bytes: usize,
@@ -60,7 +64,10 @@ impl Samples {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.sealed_bytes + self.blocks.capacity() * size_of::<Block>() + self.tail.capacity() * size_of::<Sample>()
+        self.expired.as_deref().map_or(0, Expired::memory_bytes)
+            + self.sealed_bytes
+            + self.blocks.capacity() * size_of::<Block>()
+            + self.tail.capacity() * size_of::<Sample>()
     }
 
     pub(crate) fn blocks(&self) -> &VecDeque<Block> {
@@ -130,6 +137,9 @@ impl Samples {
     ) -> Result<(), Error> {
         assert!(sample.timestamp >= self.floor);
         let chunk = self.chunk_of(sample.timestamp);
+        if chunk == 0 {
+            self.clean_first_block();
+        }
         if chunk < self.blocks.len() {
             let mut run = self.decoded(chunk);
             match run.timestamps.binary_search(&sample.timestamp) {
@@ -156,6 +166,7 @@ impl Samples {
 
     /// Removes the samples of a span, and returns their number.
     pub(crate) fn delete(&mut self, span: &RangeInclusive<u64>) -> usize {
+        self.clean_first_block();
         let old_length = self.tail.len();
         self.tail.retain(|sample| !span.contains(&sample.timestamp));
         let mut count = old_length - self.tail.len();
@@ -180,31 +191,101 @@ impl Samples {
     }
 
     /// Lets all samples expire that are more than `retention_ms` older than the newest sample. 0 means no limit.
-    pub(crate) fn expire(&mut self, retention_ms: u64) {
-        let floor = self.last().filter(|_| retention_ms > 0).map_or(0, |it| it.timestamp.saturating_sub(retention_ms));
-        if floor < self.floor && self.blocks.front().is_some_and(|block| block.first < self.floor) {
-            // Expired samples must not appear again.
-            self.replace(0, &self.decoded(0));
+    /// With `keeps_expired`, the newest expired samples return when they are no longer too old.
+    pub(crate) fn expire(&mut self, retention_ms: u64, keeps_expired: bool) {
+        let floor_of = |newest: Option<Sample>| {
+            newest.filter(|_| retention_ms > 0).map_or(0, |newest| newest.timestamp.saturating_sub(retention_ms))
+        };
+        if floor_of(self.last()) < self.floor {
+            self.show_expired();
         }
-        self.floor = floor;
-        if floor == 0 {
+        if self.expired.is_some() != (keeps_expired && retention_ms > 0) {
+            // Which samples are kept must not depend on the end of the first block.
+            self.clean_first_block();
+            self.expired = self.expired.is_none().then(Box::default);
+        }
+        self.floor = floor_of(self.last());
+        if self.floor == 0 {
             return;
         }
-        if self.blocks.front().is_some_and(|block| block.last < floor) {
-            self.remove_blocks(0..self.chunk_of(floor));
+        if self.blocks.front().is_some_and(|block| block.last < self.floor) {
+            self.expire_blocks(self.chunk_of(self.floor));
         }
         if self.blocks.is_empty() {
-            self.tail.drain(..self.tail.partition_point(|sample| sample.timestamp < floor));
+            let old = self.tail.drain(..self.tail.partition_point(|sample| sample.timestamp < self.floor));
+            if let Some(expired) = &mut self.expired {
+                expired.extend(old);
+            }
         }
+    }
+
+    /// Puts the kept samples back into the chunks, and sets the floor to 0. Other expired samples are dropped.
+    pub(crate) fn show_expired(&mut self) {
+        self.clean_first_block();
+        self.floor = 0;
+        let mut run = self.expired.as_deref_mut().map(std::mem::take).unwrap_or_default().newest();
+        if self.tail.is_empty() {
+            self.tail.extend(run.pop());
+        }
+        self.insert_run(0, &run);
+    }
+
+    /// Returns the kept samples that have left their chunks.
+    pub(crate) fn expired_block(&self) -> Option<Block> {
+        let run = self.expired.as_ref()?.newest();
+        (run.len() > 0).then(|| Block::new(&run.timestamps, &run.values))
+    }
+
+    /// Takes the result of [`Samples::expired_block`]. There must be no blocks and no kept samples yet.
+    pub(crate) fn load_expired(&mut self, block: &Block) -> Result<(), Error> {
+        let expired = self.expired.as_mut().filter(|it| it.last_timestamp().is_none()).ok_or(Error::Invalid)?;
+        check(block.last < self.floor)?;
+        let mut run = Run::default();
+        block.decode(&mut run);
+        expired.extend(run.iter());
+        Ok(())
+    }
+
+    /// Removes the first blocks, whose samples have all expired.
+    fn expire_blocks(&mut self, end: usize) {
+        if let Some(expired) = &mut self.expired {
+            let (mut start, mut count, mut run) = (end, 0, Run::default());
+            while start > 0 && count < KEPT_MAX {
+                start -= 1;
+                count += self.blocks[start].count;
+            }
+            self.blocks.range(start..end).for_each(|block| block.decode(&mut run));
+            expired.extend(run.iter());
+        }
+        self.remove_blocks(0..end);
+    }
+
+    /// Takes the expired samples out of the first block. Must be called before this block is decoded for a change.
+    fn clean_first_block(&mut self) {
+        if let Some(block) = self.blocks.front().filter(|block| block.first < self.floor) {
+            let mut run = Run::default();
+            block.decode(&mut run);
+            self.take_expired(&mut run);
+            self.replace(0, &run);
+        }
+    }
+
+    /// Like [`Samples::remove_expired`], for a run that replaces its chunks.
+    fn take_expired(&mut self, run: &mut Run) {
+        if let Some(expired) = &mut self.expired {
+            expired.extend(run.iter().take_while(|sample| sample.timestamp < self.floor));
+        }
+        self.remove_expired(run);
     }
 
     /// Inserts blocks between the other blocks and the tail. If they do not fit there, nothing changes.
     pub(crate) fn load_blocks(&mut self, blocks: Vec<Block>) -> Result<(), Error> {
-        let mut previous = self.blocks.back();
+        let mut previous =
+            self.blocks.back().map(|block| block.last).or_else(|| self.expired.as_ref()?.last_timestamp());
         for block in &blocks {
-            check(previous.is_none_or(|previous| previous.last < block.first) && block.last >= self.floor)?;
+            check(previous.is_none_or(|previous| previous < block.first) && block.last >= self.floor)?;
             check(self.tail.first().is_some_and(|sample| block.last < sample.timestamp))?;
-            previous = Some(block);
+            previous = Some(block.last);
         }
         blocks.into_iter().for_each(|block| self.insert_block(self.blocks.len(), block));
         Ok(())
@@ -248,7 +329,7 @@ impl Samples {
         let mut run = Run { timestamps: Vec::with_capacity(count), values: Vec::with_capacity(count) };
         self.blocks.range(start..).for_each(|block| block.decode(&mut run));
         run.extend(&self.tail);
-        self.remove_expired(&mut run);
+        self.take_expired(&mut run);
         self.remove_blocks(start..self.blocks.len());
         self.insert_run(start, &run);
     }

@@ -3,7 +3,8 @@
 //! The head alone gives a valid series with the newest samples. It stays valid while parts add older samples.
 //!
 //! ```text
-//! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample
+//! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample;
+//!       optionally a block with the expired samples that can return, after its length
 //!       The description is that of `rdb.rs` in version 9. It counts only the samples in the tail.
 //!       An integer is a varint, a double has 8 little-endian bytes, and a text follows its length.
 //! part  one or more blocks, each after its length
@@ -34,6 +35,7 @@ impl Series {
         write_description(self, tail.len(), out);
         out(Field::Integer(tail.len() as u64));
         tail.iter().flat_map(|sample| [Field::Integer(sample.timestamp), Field::Double(sample.value)]).for_each(out);
+        self.samples.expired_block().inspect(|block| put_text(&mut head, block.bytes()));
         head
     }
 
@@ -46,10 +48,12 @@ impl Series {
         for _ in 0..count {
             loader.push(Sample { timestamp: head.integer()?, value: head.double()? })?;
         }
-        check(head.rest.is_empty())?;
         series.samples = loader.finish();
         series.expire();
-        Ok(series)
+        if !head.rest.is_empty() {
+            series.samples.load_expired(&Block::from_bytes(take_text(&mut head.rest)?)?)?;
+        }
+        check(head.rest.is_empty()).map(|()| series)
     }
 
     /// Returns the part at a position, and the position of the next part. Returns `None` at the end.

@@ -46,7 +46,9 @@ pub struct RdbWriter {
 
 impl RdbWriter {
     /// Writes the fields that come before the chunks.
-    pub fn start(series: Series, key: &[u8], out: &mut dyn FnMut(Field<'_>)) -> Self {
+    pub fn start(mut series: Series, key: &[u8], out: &mut dyn FnMut(Field<'_>)) -> Self {
+        // As in Redis, the chunks also have the expired samples that can return.
+        series.samples.show_expired();
         let sample_bytes = match series.settings.encoding {
             Encoding::Compressed => COMPRESSED_SAMPLE_BYTES,
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
@@ -102,7 +104,7 @@ impl RdbWriter {
 }
 
 impl Series {
-    /// Reads the fields of a series. It drops the key, and the samples that are older than the retention.
+    /// Reads the fields of a series. It drops the key.
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
