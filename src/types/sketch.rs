@@ -26,7 +26,7 @@ use crate::store::{EntryRef, ValueType};
 
 /// The command that creates a sketch from its head, or fills a part of it. Only Cairn has it.
 pub const LOAD_COMMAND: &str = "SKETCH._LOAD";
-/// A larger filter goes to Redis in chunks.
+/// A larger Bloom filter goes to Redis in chunks.
 const RESTORED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct SketchKind<S>(PhantomData<S>);
@@ -113,24 +113,17 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
     }
 }
 
-/// Emits commands of Redis that rebuild a sketch. Only filters have a command for parts, so other sketches get RESTORE.
+/// Emits commands of Redis that rebuild a sketch. Only a Bloom filter can go in parts: Redis gives the chunks of a cuckoo
+/// filter neither to its replicas nor to its append-only file.
 pub fn emit_for_redis(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[u8]])) {
-    match entry.value_type() {
-        ValueType::Bloom => emit_chunks::<Bloom>(b"BF.LOADCHUNK", entry, key, &mut emit),
-        ValueType::Cuckoo => emit_chunks::<Cuckoo>(b"CF.LOADCHUNK", entry, key, &mut emit),
-        _ => emit_restore(entry, key, emit),
-    }
-}
-
-fn emit_chunks<F: TypedSketch + Chunks>(name: &[u8], entry: EntryRef<'_>, key: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
-    let filter = sketch_of::<F>(entry);
-    if filter.memory_bytes() <= RESTORED_BYTES_MAX {
+    let filter = entry.has_type(ValueType::Bloom).then(|| sketch_of::<Bloom>(entry));
+    let Some(filter) = filter.filter(|filter| filter.memory_bytes() > RESTORED_BYTES_MAX) else {
         return emit_restore(entry, key, emit);
-    }
-    let mut out = Rebuild::new(key, entry.expiry_ms(), emit);
+    };
+    let mut out = Rebuild::new(key, entry.expiry_ms(), &mut emit);
     out.emit(&[b"DEL", key]);
     for (iterator, chunk) in successors(filter.chunk_after(0), |(iterator, _)| filter.chunk_after(*iterator)) {
-        out.emit(&[name, key, DecimalText::new(iterator as i64).as_bytes(), &chunk]);
+        out.emit(&[b"BF.LOADCHUNK", key, DecimalText::new(iterator as i64).as_bytes(), &chunk]);
     }
     out.finish();
 }

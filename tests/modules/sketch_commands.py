@@ -161,11 +161,13 @@ def move(what, start_source, start_target, export=None):
         if export:
             tool, backup = Path(source.process.args[0]).with_name("cairn"), source.folder / "backup"
             empty.client("CONFIG", "RESETSTAT")
-            empty.client("CONFIG", "SET", "proto-max-bulk-len", "2mb")
+            follow(late, empty)
             for words, server in ((["backup"], source), (["restore", "--replace"], empty)):
                 subprocess.run([tool, *words, backup, "--server", f"127.0.0.1:{server.port}"], check=True)
-            assert b"cmdstat_cf.loadchunk" in empty.client("INFO", "commandstats").lower()
+            assert b"cmdstat_bf.loadchunk" in empty.client("INFO", "commandstats").lower()
             check("cairn restore", empty)
+            assert empty.client("WAIT", 1, 0) == b"1"
+            check("cairn restore, on a replica", late)
             source.process.terminate()
             source.process.wait()
             with start_target(prepare=partial(export, source.folder, "redis8")) as target:

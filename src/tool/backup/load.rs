@@ -129,7 +129,7 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
     if old_data == OldData::Refuse {
         let key_count = view::key_count(&info);
         if key_count > 0 {
-            return Err(format!("{address} has {key_count} keys. To remove all data first, add --replace. To restore only some keys, add --match.").into());
+            return Err(format!("{address} has {key_count} keys. To restore only some keys, add --match. To remove all data first, add --replace.").into());
         }
         if !source.libraries.is_empty() && !Client::items(&client.run(&["FUNCTION", "LIST"])?).is_empty() {
             return Err(format!("{address} has functions. To remove all data first, add --replace.").into());

@@ -41,7 +41,7 @@ impl Abilities {
             let unknown = names.iter().zip(Client::items(&reply)).filter(|(_, row)| Client::items(row).is_empty());
             missing.extend(unknown.map(|(name, _)| name.to_ascii_uppercase().into_bytes()));
         }
-        let is_other = !missing.is_empty();
+        let is_other = missing.contains(LOAD_COMMAND);
         let mut read_limit = |name: &str, default: u64| {
             let reply = client.run(&["CONFIG", "GET", name]).ok();
             let given = reply.and_then(|reply| Client::entry(&reply, name)?.as_str()?.parse::<usize>().ok());

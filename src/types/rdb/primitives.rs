@@ -97,7 +97,11 @@ impl<R: Read> ChecksumReader<R> {
             }
             header @ StringHeader::Encoded(_) => {
                 self.read_string_content(header, &mut text)?;
-                (text.len() as u64 == len).then(|| visit(&text)).is_some()
+                let is_valid = text.len() as u64 == len;
+                if is_valid {
+                    visit(&text);
+                }
+                is_valid
             }
         };
         if is_valid { Ok(()) } else { Err(self.damaged_before(0, "a string with a wrong length or content")) }
