@@ -54,7 +54,7 @@ fn a_cluster_grows_and_shrinks_under_load() {
 #[test]
 fn a_drain_does_not_remove_a_replica() {
     let nodes = start_cluster("ccc", 2);
-    let output = run(&["remove", &nodes[2].id(), &nodes[2].address(), "--drain"]);
+    let output = run(&["remove", &nodes[2].id()[..12], &nodes[2].address(), "--drain"]);
     assert!(text(&output).contains(&format!("name the primary, which is {}", nodes[0].id())), "{}", text(&output));
     assert!(!output.status.success() && !nodes[2].is_primary());
 }

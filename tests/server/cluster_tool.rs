@@ -253,13 +253,15 @@ fn nodes_are_added_and_removed() {
     let refused = run(&["add", &addresses[0], &seed]);
     assert!(text(&refused).contains("is not empty"), "{}", text(&refused));
     assert_eq!(servers[0].client().run("CLUSTER DELSLOTS 5"), Reply::ok());
-    for arguments in [vec!["add", &addresses[0], &seed], vec!["add", &addresses[1], &seed, "--replica-of", &ids[0]]] {
+    for arguments in
+        [vec!["add", &addresses[0], &seed], vec!["add", &addresses[1], &seed, "--replica-of", &ids[0][..12]]]
+    {
         let added = run(&arguments);
         assert!(added.status.success(), "{}", text(&added));
     }
     let refused = run(&["remove", &ids[0], &seed]);
     assert!(text(&refused).contains("is a replica of this node"), "{}", text(&refused));
-    for id in [&ids[1], &ids[0]] {
+    for id in [&ids[1][..12], &ids[0]] {
         let removed = run(&["remove", id, &seed]);
         assert!(removed.status.success(), "{}", text(&removed));
     }

@@ -10,6 +10,7 @@ mod cluster_acks;
 mod cluster_bus;
 mod cluster_commands;
 mod cluster_directives;
+mod cluster_layout;
 mod cluster_rebalance;
 mod cluster_redis_cli;
 mod cluster_tool;

@@ -279,6 +279,7 @@ mod tests {
         NodeView {
             id: id.into(),
             address: format!("{id}:1"),
+            hostname: String::new(),
             bus_port: "2".into(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: primary.map(str::to_owned),

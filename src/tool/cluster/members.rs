@@ -72,6 +72,9 @@ pub fn add(
         return rebalance_when_ready(node, &mut new);
     }
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
+    let whole_id =
+        replica_of.map(|id| view::find_by_id(&members, id)).transpose()?.flatten().map(|found| found.id.clone());
+    let replica_of = whole_id.as_deref().or(replica_of);
     members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
     if let Some(primary) = replica_of
         && !members.iter().any(|member| member.id == primary && member.has("master"))
@@ -138,7 +141,7 @@ fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolSt
     rebalance::rebalance(node, &Default::default())
 }
 
-fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), ToolError> {
+pub(super) fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), ToolError> {
     match from.run(&["FUNCTION", "LIST", "WITHCODE"]) {
         // The code is copied as text, because the servers may have different formats of FUNCTION DUMP.
         Ok(OwnedFrame::Array(libraries)) => libraries
@@ -170,7 +173,10 @@ fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, ToolError
 
 pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
-    let drained = match view::read(&mut client)?.into_iter().find(|known| known.id == id) {
+    let found = view::find_by_id(&view::read(&mut client)?, id)?.cloned();
+    let whole_id = found.as_ref().map_or(id, |found| &found.id).to_owned();
+    let id = whole_id.as_str();
+    let drained = match found {
         Some(drained) if drained.slot_count() > 0 => drained,
         // After a failover, the slots are still in its shard.
         Some(former) if former.primary.is_some() || former.is_silent() => {
@@ -198,9 +204,15 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, To
 }
 
 pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
-    let mut client = Client::to_node(node)?;
+    remove_node(&node.node, &node.credentials, id).map(|()| ToolStatus::Intact)
+}
+
+/// `seed` is the address of a node that knows the node to remove. `id` can be the start of its id.
+pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Result<(), ToolError> {
+    let mut client = Client::connect(seed, credentials)?;
     let nodes = when_loaded(|| view::read(&mut client))?;
-    let removed = nodes.iter().find(|known| known.id == id).ok_or(format!("there is no node {id}"))?;
+    let removed = view::find_by_id(&nodes, id)?.ok_or(format!("there is no node {id}"))?;
+    let id = removed.id.as_str();
     let is_lost = |node: &NodeView| node.slot_count() > 0 && node.has("fail");
     let primary = nodes.iter().find(|known| removed.primary.as_ref() == Some(&known.id));
     if let Some(lost) = [Some(removed), primary].into_iter().flatten().find(|node| is_lost(node)) {
@@ -218,7 +230,7 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     }
     // Connect to all nodes first, so that an error changes nothing.
     let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
-    let connect = |known: &NodeView| Client::connect(&known.address, &node.credentials);
+    let connect = |known: &NodeView| Client::connect(&known.address, credentials);
     let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
     // Reset the removed node if it answers. Check its id first, because another node may now use the address. The hard
     // reset gives the node a new id, so it can join again at once.
@@ -237,5 +249,5 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
             .or_else(|error| if error.reply().contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
     println!("{} is no longer part of the cluster.", removed.address);
-    Ok(ToolStatus::Intact)
+    Ok(())
 }

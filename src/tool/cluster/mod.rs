@@ -6,6 +6,7 @@ pub(crate) mod client;
 mod credentials;
 mod handovers;
 mod interrupt;
+mod layout;
 mod local;
 mod local_tls;
 mod members;
@@ -52,6 +53,10 @@ enum ClusterCommand {
         #[arg(long, default_value = "cluster")]
         dir: PathBuf,
     },
+    /// Join running nodes to a cluster with the listed shards, or add the missing ones. It is safe to repeat
+    Create(layout::LayoutArguments),
+    /// Remove all nodes that are not listed, after moving their slots to the others. It is safe to repeat
+    Shrink(layout::LayoutArguments),
     /// Show the nodes with their roles, slots, keys, memory and lag
     Status {
         #[command(flatten)]
@@ -97,7 +102,7 @@ enum ClusterCommand {
         new_node: String,
         #[command(flatten)]
         node: NodeArguments,
-        /// Id of a primary. The new node becomes its replica. Without this option, it is a primary without slots
+        /// Id of a primary, or its start. The new node becomes its replica. Otherwise it is a primary without slots
         #[arg(long)]
         replica_of: Option<String>,
         /// Give the new primary its share of the slots
@@ -106,7 +111,7 @@ enum ClusterCommand {
     },
     /// Remove a node. It must have no slots, unless --drain is given
     Remove {
-        /// Id of the node
+        /// Id of the node. The start of the id is enough
         id: String,
         #[command(flatten)]
         node: NodeArguments,
@@ -142,6 +147,8 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, ToolError> {
     match &arguments.command {
         ClusterCommand::Up(arguments) => local::up(arguments),
         ClusterCommand::Down { dir } => local::down(dir),
+        ClusterCommand::Create(arguments) => layout::create(arguments),
+        ClusterCommand::Shrink(arguments) => layout::shrink(arguments),
         ClusterCommand::Status { node, watch, json } => status::run(node, *watch, *json),
         ClusterCommand::Check { node, json } => check::run(node, *json),
         ClusterCommand::FinishMoves { node } => moves::finish(node),

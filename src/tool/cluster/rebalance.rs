@@ -256,7 +256,7 @@ pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result
     for (id, weight) in &arguments.weight {
         weights[find_primary(&primaries, id)?] = *weight;
     }
-    balance(node, &primaries, &weights, arguments)
+    balance(&node.credentials, &primaries, &weights, arguments)
 }
 
 /// Gives all slots of a primary to the other primaries with slots.
@@ -264,7 +264,12 @@ pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, ToolError> {
     let primaries = view::read_primaries(&node.node, &node.credentials)?;
     // Weights that follow the present sizes move no slot between the other primaries.
     let weight = |primary: &NodeView| if primary.id == id { 0.0 } else { primary.slot_count() as f64 };
-    balance(node, &primaries, &primaries.iter().map(weight).collect::<Vec<_>>(), &RebalanceArguments::default())
+    balance(
+        &node.credentials,
+        &primaries,
+        &primaries.iter().map(weight).collect::<Vec<_>>(),
+        &RebalanceArguments::default(),
+    )
 }
 
 /// Measures the primaries. Returns their shards as they are now, and the plan that balances them.
@@ -285,13 +290,14 @@ pub fn make_plan(
     Ok((shards, plan))
 }
 
-fn balance(
-    node: &NodeArguments,
+/// Prints the plan that gives each primary the share of its weight, and moves the slots.
+pub(super) fn balance(
+    credentials: &Credentials,
     primaries: &[NodeView],
     weights: &[f64],
     arguments: &RebalanceArguments,
 ) -> Result<ToolStatus, ToolError> {
-    let (shards, plan) = make_plan(primaries, weights, &node.credentials, arguments.by, arguments.threshold)?;
+    let (shards, plan) = make_plan(primaries, weights, credentials, arguments.by, arguments.threshold)?;
     let unit = arguments.by.unit();
     for ((primary, shard), after) in primaries.iter().zip(&shards).zip(&plan.sizes) {
         println!("{} {}: {} {unit} now, {after} afterwards", &primary.id[..8], primary.address, shard.size());
@@ -304,7 +310,7 @@ fn balance(
         target: &primaries[*target],
         slots: slots.iter().copied().filter_map(SlotId::new).collect(),
     };
-    transfer::run(&plan.moves.iter().map(transfer).collect::<Vec<_>>(), &node.credentials, &arguments.pace)
+    transfer::run(&plan.moves.iter().map(transfer).collect::<Vec<_>>(), credentials, &arguments.pace)
 }
 
 pub fn reshard(node: &NodeArguments, arguments: &ReshardArguments) -> Result<ToolStatus, ToolError> {

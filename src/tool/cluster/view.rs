@@ -16,6 +16,8 @@ pub struct NodeView {
     pub id: String,
     /// `host:port` for clients.
     pub address: String,
+    /// Its `cluster-announce-hostname`, which may be empty.
+    pub hostname: String,
     pub bus_port: String,
     pub flags: Vec<String>,
     /// Id of its primary, if it is a replica.
@@ -42,6 +44,7 @@ impl NodeView {
         Some(NodeView {
             id: (*id).to_owned(),
             address: address.split(['@', ',']).next()?.to_owned(),
+            hostname: address.split(',').nth(1).unwrap_or_default().to_owned(),
             bus_port: address.split(['@', ',']).nth(1)?.to_owned(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: Some(*primary).filter(|primary| *primary != "-").map(str::to_owned),
@@ -97,6 +100,16 @@ impl NodeView {
 pub(super) fn parse_range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some((first.parse().ok()?, last.parse().ok()?))
+}
+
+/// Returns the node whose id begins with `prefix`. Fails if there are several.
+pub(super) fn find_by_id<'n>(nodes: &'n [NodeView], prefix: &str) -> Result<Option<&'n NodeView>, ToolError> {
+    // An empty text is more likely an unset variable of a script than a choice.
+    let mut found = nodes.iter().filter(|node| !prefix.is_empty() && node.id.starts_with(prefix));
+    match (found.next(), found.next()) {
+        (_, Some(_)) => Err(format!("the ids of several nodes begin with \"{prefix}\". Give more of the id").into()),
+        (first, None) => Ok(first),
+    }
 }
 
 /// Asks a node for its view of the cluster.
@@ -225,11 +238,21 @@ mod tests {
     }
 
     #[test]
+    fn the_start_of_an_id_must_be_unique() {
+        let nodes =
+            ["ab12", "ab34"].map(|id| NodeView::parse(&format!("{id} a:1@2 master - 0 0 5 connected")).unwrap());
+        assert_eq!([find_by_id(&nodes, "ab3"), find_by_id(&nodes, "ab34")], [Ok(Some(&nodes[1])), Ok(Some(&nodes[1]))]);
+        assert_eq!([find_by_id(&nodes, "b"), find_by_id(&nodes[..1], "")], [Ok(None), Ok(None)]);
+        assert!(find_by_id(&nodes, "ab").is_err());
+    }
+
+    #[test]
     fn lines_of_all_versions_are_read() {
         let node =
             NodeView::parse("0123 10.0.0.1:7000@17000,host.example myself,master - 0 0 5 connected 0-5 7 [8->-abcd]");
         let node = node.unwrap();
         assert_eq!((node.address.as_str(), node.slot_count(), node.primary.clone()), ("10.0.0.1:7000", 7, None));
+        assert_eq!(node.hostname, "host.example");
         assert_eq!((node.has("master"), node.moving.len()), (true, 1));
         assert_eq!(
             NodeView::parse("0123 10.0.0.1:7000@17000 slave 4567 0 0 5 connected").unwrap().primary.unwrap(),

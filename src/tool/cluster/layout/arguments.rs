@@ -1,0 +1,45 @@
+//! The command line of `cairn cluster create` and `cairn cluster shrink`.
+
+use clap::Args;
+
+use crate::tool::cluster::Credentials;
+use crate::tool::cluster::client::{parse_address, split_address};
+
+#[derive(Args)]
+pub struct LayoutArguments {
+    /// The nodes of one shard, for example a:6379,b:6379. In a new shard, the first node becomes the primary
+    #[arg(required = true, value_name = "SHARD", value_parser = parse_shard)]
+    pub(super) shards: Vec<ShardAddresses>,
+    /// Give up after this time without progress
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    pub(super) timeout: u32,
+    #[command(flatten)]
+    pub(super) credentials: Credentials,
+}
+
+/// The addresses of the nodes of one shard. There is at least one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ShardAddresses(pub Vec<String>);
+
+fn parse_shard(text: &str) -> Result<ShardAddresses, &'static str> {
+    let parse = |word| {
+        let Ok(address) = parse_address(word);
+        let (host, port) = split_address(&address);
+        (!host.is_empty() && port.parse::<u16>().is_ok()).then_some(address)
+    };
+    let addresses: Option<_> = text.split(',').map(parse).collect();
+    addresses.map(ShardAddresses).ok_or("use HOST:PORT for each node, with commas between the nodes of a shard")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_of_a_shard_needs_a_host_and_a_port() {
+        assert_eq!(parse_shard("a:1,[::1]:2"), Ok(ShardAddresses(vec!["a:1".into(), "::1:2".into()])));
+        for text in ["", "a", "a:1,", ":1", "a:1,b", "a:65536"] {
+            assert!(parse_shard(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Chooses the next steps of `cairn cluster create`, without I/O.
+//!
+//! The order is: join the nodes, give them their roles, remove replaced ids, assign the slots of a new cluster, and
+//! even out the shares. So a new shard has its replicas before it gets keys. A primary that a failover has chosen stays.
+
+use super::obstacle::Obstacle;
+use super::step::Step;
+use super::survey::{ListedNode, OtherKind, Survey};
+use crate::base::key_slot::SLOT_COUNT;
+use crate::tool::cluster::plan::{self, Shard};
+use crate::tool::cluster::rebalance::TOLERANCE_PERCENT;
+
+/// Returns no steps if the cluster has the layout, and serves clients.
+pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
+    survey.require_all()?;
+    let seed = survey.seed()?;
+    let joins = join(survey, seed)?;
+    let others = survey.others();
+    if let Some(other) = others.iter().find(|other| other.kind == OtherKind::NotListed) {
+        return Err(Obstacle::NotListed(other.member.address.clone()));
+    }
+    if !joins.is_empty() {
+        return Ok(joins);
+    }
+    if let Some(lost) = others.iter().find(|other| other.member.slot_count() > 0) {
+        return Err(Obstacle::LostPrimary(lost.member.id.clone()));
+    }
+    survey.require_agreement()?;
+    let primaries = (0..survey.shard_count).map(|shard| primary_of(survey, shard)).collect::<Result<Vec<_>, _>>()?;
+    let assignments = assign_slots(seed, &primaries)?;
+    let removals = others.iter().map(Step::remove).collect();
+    if let Some(steps) = [replicate(survey, &primaries), removals, assignments].into_iter().find(|all| !all.is_empty())
+    {
+        return Ok(steps);
+    }
+    survey.nodes.iter().try_for_each(require_working)?;
+    let ids = primaries.iter().map(|primary| primary.own.id.clone()).collect();
+    Ok(if is_balanced(&primaries) { Vec::new() } else { vec![Step::Balance { seed: seed.address.clone(), ids }] })
+}
+
+/// Fails for a node with data of its own. If it joined, one side of the conflict would delete its keys.
+fn join(survey: &Survey, seed: &ListedNode) -> Result<Vec<Step>, Obstacle> {
+    let meet = |node: &ListedNode| {
+        let is_joining = node.members().any(|member| seed.knows(&member.id));
+        let is_empty = node.assigned_slots() == 0 && node.report.key_count() == 0;
+        let is_new = is_empty && node.members().all(|member| survey.find(&member.id).is_some());
+        if !is_joining && !is_new {
+            return Err(Obstacle::OtherCluster(node.address.clone()));
+        }
+        let (seed, bus_port) = (seed.address.clone(), node.own.bus_port.clone());
+        Ok(Step::Meet { seed, node: node.address.clone(), peer: node.peer, bus_port })
+    };
+    survey.nodes.iter().filter(|node| !seed.knows(&node.own.id)).map(meet).collect()
+}
+
+/// Returns the node with slots. In a shard without slots, prefers a primary that already has a replica there.
+fn primary_of(survey: &Survey, shard: usize) -> Result<&ListedNode, Obstacle> {
+    let nodes = || survey.shard(shard);
+    let mut owners = nodes().filter(|node| node.own.slot_count() > 0);
+    match (owners.next(), owners.next()) {
+        (Some(one), Some(other)) => Err(Obstacle::TwoPrimaries(one.address.clone(), other.address.clone())),
+        (Some(owner), None) => Ok(owner),
+        (None, _) => {
+            let is_alone = |node: &&ListedNode| nodes().all(|other| other.own.primary.as_ref() != Some(&node.own.id));
+            let primary = nodes().filter(|node| node.own.has("master")).min_by_key(is_alone);
+            primary.ok_or_else(|| Obstacle::NoPrimary(nodes().take(1).map(|node| node.address.as_str()).collect()))
+        }
+    }
+}
+
+fn replicate(survey: &Survey, primaries: &[&ListedNode]) -> Vec<Step> {
+    let step = |node: &ListedNode| {
+        let primary = primaries[node.shard];
+        let is_right = node.own.id == primary.own.id || node.own.primary.as_ref() == Some(&primary.own.id);
+        (!is_right).then(|| Step::Replicate {
+            node: node.address.clone(),
+            primary: primary.address.clone(),
+            primary_id: primary.own.id.clone(),
+        })
+    };
+    survey.nodes.iter().filter_map(step).collect()
+}
+
+/// Gives each primary of a new cluster its range. In any other cluster, a slot without an owner may have had keys.
+fn assign_slots(seed: &ListedNode, primaries: &[&ListedNode]) -> Result<Vec<Step>, Obstacle> {
+    let missing = SLOT_COUNT.saturating_sub(seed.assigned_slots());
+    let mut steps = Vec::new();
+    for (at, primary) in primaries.iter().enumerate().filter(|_| missing > 0) {
+        let [first, end] = [at, at + 1].map(|at| (SLOT_COUNT * at / primaries.len()) as u16);
+        match primary.own.ranges[..] {
+            [] if primary.report.key_count() == 0 && first < end => {
+                steps.push(Step::AssignSlots { node: primary.address.clone(), first, last: end - 1 });
+            }
+            [(own_first, own_last)] if (own_first, own_last + 1) == (first, end) => {}
+            _ => return Err(Obstacle::MissingSlots(missing)),
+        }
+    }
+    Ok(steps)
+}
+
+fn require_working(node: &ListedNode) -> Result<(), Obstacle> {
+    if node.report.is_link_down() {
+        Err(Obstacle::NotSynced(node.address.clone()))
+    } else if node.members().any(|member| member.is_silent()) {
+        Err(Obstacle::DifferentView(node.address.clone()))
+    } else if !node.report.is_cluster_up {
+        Err(Obstacle::NotServing(node.address.clone()))
+    } else {
+        Ok(())
+    }
+}
+
+fn is_balanced(primaries: &[&ListedNode]) -> bool {
+    let shard =
+        |primary: &&ListedNode| Shard { weight: 1.0, slots: primary.own.slots().map(|slot| (slot, 1)).collect() };
+    let shards: Vec<Shard> = primaries.iter().map(shard).collect();
+    plan::make(&shards, f64::from(TOLERANCE_PERCENT) / 100.0).moves.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{outcome, survey};
+    use super::*;
+
+    fn next(layout: &str, clusters: &[&str]) -> String {
+        outcome(next_steps(&survey(layout, clusters)))
+    }
+
+    #[test]
+    fn a_new_cluster_is_made_in_three_rounds() {
+        assert_eq!(next("ab cd", &["a", "b", "c", "d"]), "Add b:1; Add c:1; Add d:1");
+        assert_eq!(next("ab cd", &["a b c d"]), "Make b:1 a replica of a:1; Make d:1 a replica of c:1");
+        assert_eq!(next("ab cd", &["a b>a c d>c"]), "Give the slots 0-8191 to a:1; Give the slots 8192-16383 to c:1");
+        assert_eq!(next("ab cd", &["a=0-8191 b>a c=8192-16383 d>c"]), "");
+    }
+
+    #[test]
+    fn an_interrupted_run_is_continued() {
+        assert_eq!(next("ab cd", &["a b", "c", "d"]), "Add c:1; Add d:1");
+        assert_eq!(next("abc", &["a b c>b"]), "Make a:1 a replica of b:1");
+        assert_eq!(next("a c", &["a=0-8191 c"]), "Give the slots 8192-16383 to c:1");
+        assert_eq!(next("a c", &["a=0-15359 c=15360-16383"]), "Give each of the 2 shards its share of the slots");
+    }
+
+    #[test]
+    fn a_failover_is_not_undone() {
+        assert_eq!(next("ab", &["a>b b=0-16383"]), "");
+    }
+
+    #[test]
+    fn a_new_shard_gets_slots_when_its_replica_has_synced() {
+        assert_eq!(next("cd ab", &["a=0-16383 b>a", "c", "d"]), "Add c:1; Add d:1");
+        let mut survey = survey("cd ab", &["a=0-16383 b>a c d>c"]);
+        assert_eq!(outcome(next_steps(&survey)), "Give each of the 2 shards its share of the slots");
+        survey.nodes[1].report.info = "master_link_status:down".into();
+        assert_eq!(next_steps(&survey), Err(Obstacle::NotSynced("d:1".into())));
+    }
+
+    #[test]
+    fn a_node_that_has_lost_its_directory_returns_as_a_replica() {
+        assert_eq!(next("ab", &["A=0-16383 b>A a"]), r#"LostPrimary("A")"#);
+        assert_eq!(next("ab", &["A b=0-16383 a"]), "Make a:1 a replica of b:1");
+        assert_eq!(next("ab", &["A b=0-16383 a>b"]), "Remove the node A");
+    }
+
+    #[test]
+    fn a_wrong_list_changes_nothing() {
+        assert_eq!(next("a b", &["a=0-16383", "b=0-16383"]), r#"OtherCluster("b:1")"#);
+        assert_eq!(next("a b", &["a", "b x"]), r#"OtherCluster("b:1")"#);
+        assert_eq!(next("a b", &["a=0-16383 x>a", "b"]), r#"NotListed("x:1")"#);
+        assert_eq!(next("a a", &["a"]), r#"ListedTwice("a:1", "a:1")"#);
+        assert_eq!(next("ab", &["a=0-8191 b=8192-16383"]), r#"TwoPrimaries("a:1", "b:1")"#);
+        assert_eq!(next("a b", &["a=0-16383 b>a"]), r#"NoPrimary("b:1")"#);
+        assert_eq!(next("a b", &["a=0-99 b"]), "MissingSlots(16284)");
+        assert_eq!(next("a b", &["a"]), r#"Unreachable("b:1")"#);
+    }
+
+    #[test]
+    fn roles_change_only_if_all_nodes_agree() {
+        let mut survey = survey("abc", &["a=0-16383 b>a c"]);
+        survey.nodes[2].report.view[0].ranges.clear();
+        assert_eq!(next_steps(&survey), Err(Obstacle::DifferentView("c:1".into())));
+    }
+}

@@ -1,0 +1,109 @@
+//! The reasons why a round cannot change the cluster.
+
+use std::fmt;
+
+use crate::tool::error::ToolError;
+
+/// Unless a variant says otherwise, its text is the address of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// A listed node does not answer, or loads its data.
+    Unreachable(ToolError),
+    /// A node refuses the password, or is not in cluster mode.
+    Unusable(ToolError),
+    StepFailed(ToolError),
+    /// A step has run, but the survey does not show its result. The text describes the step.
+    NoEffect(String),
+    OtherCommand,
+    ListedTwice(String, String),
+    OtherCluster(String),
+    NotListed(String),
+    /// The text is the id of a node that has slots, and whose address another node has now.
+    LostPrimary(String),
+    /// The number of slots without an owner in a cluster that is not new.
+    MissingSlots(usize),
+    TwoPrimaries(String, String),
+    NoPrimary(String),
+    NoCluster,
+    DifferentView(String),
+    NotSynced(String),
+    NotServing(String),
+}
+
+impl Obstacle {
+    /// Returns true if only the user can remove this obstacle.
+    pub fn is_final(&self) -> bool {
+        match self {
+            Obstacle::Unusable(_)
+            | Obstacle::ListedTwice(..)
+            | Obstacle::OtherCluster(_)
+            | Obstacle::NotListed(_)
+            | Obstacle::MissingSlots(_) => true,
+            // During a failover, a shard can seem to have two primaries or none.
+            Obstacle::TwoPrimaries(..) | Obstacle::NoPrimary(_) => false,
+            Obstacle::Unreachable(_)
+            | Obstacle::StepFailed(_)
+            | Obstacle::NoEffect(_)
+            | Obstacle::OtherCommand
+            | Obstacle::LostPrimary(_)
+            | Obstacle::NoCluster
+            | Obstacle::DifferentView(_)
+            | Obstacle::NotSynced(_)
+            | Obstacle::NotServing(_) => false,
+        }
+    }
+}
+
+/// Sorts the error of a request to a listed node.
+impl From<ToolError> for Obstacle {
+    fn from(error: ToolError) -> Obstacle {
+        let is_refused = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED")
+            || error.reply().contains("cluster support disabled")
+            || matches!(error, ToolError::PagePort { .. });
+        if is_refused { Obstacle::Unusable(error) } else { Obstacle::Unreachable(error) }
+    }
+}
+
+impl From<Obstacle> for ToolError {
+    fn from(obstacle: Obstacle) -> ToolError {
+        match obstacle {
+            Obstacle::Unreachable(error) | Obstacle::Unusable(error) | Obstacle::StepFailed(error) => error,
+            other => other.to_string().into(),
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::Unreachable(error) | Obstacle::Unusable(error) | Obstacle::StepFailed(error) => error.fmt(out),
+            Obstacle::NoEffect(step) => {
+                write!(out, "\"{step}\" has had no effect yet. Check the connections between the bus ports")
+            }
+            Obstacle::OtherCommand => out.write_str("another `cairn cluster create` or `shrink` is running"),
+            Obstacle::ListedTwice(one, other) => write!(out, "{one} and {other} are the same node. List it once"),
+            Obstacle::OtherCluster(node) => {
+                write!(out, "{node} has keys or slots, or is part of another cluster. A new node must be empty")
+            }
+            Obstacle::NotListed(node) => write!(
+                out,
+                "{node} is part of the cluster, but is not listed. List it, or remove it with `cairn cluster shrink`"
+            ),
+            Obstacle::LostPrimary(id) => write!(
+                out,
+                "the primary {id} is gone, and no replica has taken over. If none does, see `cairn cluster check`"
+            ),
+            Obstacle::MissingSlots(count) => {
+                write!(out, "{count} slots of an existing cluster have no owner. See `cairn cluster check`")
+            }
+            Obstacle::TwoPrimaries(one, other) => {
+                write!(out, "{one} and {other} both have slots, but are listed as one shard")
+            }
+            Obstacle::NoPrimary(node) => write!(out, "the listed shard of {node} has only replicas"),
+            Obstacle::NoCluster => out.write_str("no listed node that answers is part of a cluster"),
+            Obstacle::DifferentView(node) => write!(out, "{node} does not agree with the other nodes yet"),
+            Obstacle::NotSynced(node) => write!(out, "{node} has not synced with its primary yet"),
+            Obstacle::NotServing(node) => write!(out, "{node} does not serve clients yet"),
+        }
+    }
+}

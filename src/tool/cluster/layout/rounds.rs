@@ -1,0 +1,131 @@
+//! Repeats survey, choice and steps, until the cluster has the layout or makes no more progress.
+//!
+//! A failed step only ends its round. So the commands continue through restarts and failovers.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use super::arguments::LayoutArguments;
+use super::obstacle::Obstacle;
+use super::step::Step;
+use super::survey::Survey;
+use super::turn::Turn;
+use crate::base::clock;
+use crate::base::key_slot::SLOT_COUNT;
+use crate::tool::ToolStatus;
+use crate::tool::cluster::interrupt::Interrupt;
+use crate::tool::error::ToolError;
+
+const PAUSE: Duration = Duration::from_millis(200);
+/// An obstacle is printed if the rounds have run no step for this time.
+const QUIET_MS: u64 = 3000;
+/// Time for steps to show their result before they run again. A manual failover can take this long.
+const REPEAT_MS: u64 = 5000;
+
+type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
+
+pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
+    run(arguments, super::create::next_steps)?;
+    let (shards, nodes) = (arguments.shards.len(), arguments.shards.iter().map(|shard| shard.0.len()).sum::<usize>());
+    println!("The cluster has {nodes} nodes in {shards} shards, and all {SLOT_COUNT} slots are served.");
+    Ok(ToolStatus::Intact)
+}
+
+pub fn shrink(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
+    run(arguments, super::shrink::next_steps)?;
+    println!("All nodes of the cluster are listed.");
+    Ok(ToolStatus::Intact)
+}
+
+fn run(arguments: &LayoutArguments, choose: Chooser) -> Result<(), ToolError> {
+    let credentials = &arguments.credentials;
+    credentials.connector()?;
+    let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
+    let mut turn = Turn::default();
+    let mut history = History::new();
+    loop {
+        interrupt.check()?;
+        let taken = turn.take(&arguments.shards[0].0[0], credentials);
+        let survey = Survey::read(arguments);
+        history.note_state(survey.fingerprint());
+        let steps = match (taken, choose(&survey)) {
+            (Err(Obstacle::OtherCommand), _) => Err(Obstacle::OtherCommand),
+            (_, Ok(steps)) if steps.is_empty() => return Ok(()),
+            (taken, chosen) => chosen.and_then(|steps| taken.map(|()| steps)),
+        };
+        let obstacle = match steps {
+            Ok(steps) if history.has_just_tried(&steps) => {
+                history.failure.clone().unwrap_or_else(|| Obstacle::NoEffect(steps[0].to_string()))
+            }
+            Ok(steps) => {
+                let run_step = |step: &Step| {
+                    interrupt.check()?;
+                    println!("{step}.");
+                    step.run(credentials)
+                };
+                history.failure = steps.iter().try_for_each(run_step).err().map(Obstacle::StepFailed);
+                (history.steps, history.step_ms) = (steps, clock::steady_ms());
+                continue;
+            }
+            Err(obstacle) => obstacle,
+        };
+        if obstacle.is_final() {
+            return Err(obstacle.into());
+        }
+        if clock::steady_ms() > history.progress_ms + u64::from(arguments.timeout) * 1000 {
+            let note = format!("No progress for {} seconds. To continue, run the command again.", arguments.timeout);
+            return Err(ToolError::from(obstacle).with_note(note));
+        }
+        if matches!(obstacle, Obstacle::Unreachable(_)) {
+            // The node may never start. Meanwhile, a command with another layout must be able to run.
+            turn.leave();
+        }
+        history.report(obstacle);
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// What earlier rounds have seen, done and printed. The times are values of `clock::steady_ms`.
+struct History {
+    /// Only a new state counts as progress. So a node that restarts again and again does not prevent the timeout.
+    states: HashSet<String>,
+    progress_ms: u64,
+    /// The last steps that have run, the time of their end, and their error.
+    steps: Vec<Step>,
+    step_ms: u64,
+    failure: Option<Obstacle>,
+    reported: Option<Obstacle>,
+}
+
+impl History {
+    fn new() -> History {
+        let now_ms = clock::steady_ms();
+        History {
+            states: HashSet::new(),
+            progress_ms: now_ms,
+            steps: Vec::new(),
+            step_ms: now_ms,
+            failure: None,
+            reported: None,
+        }
+    }
+
+    fn note_state(&mut self, fingerprint: String) {
+        if self.states.insert(fingerprint) {
+            self.progress_ms = clock::steady_ms();
+        }
+    }
+
+    fn has_just_tried(&self, steps: &[Step]) -> bool {
+        clock::steady_ms() < self.step_ms + REPEAT_MS && steps.iter().all(|step| self.steps.contains(step))
+    }
+
+    /// Prints an obstacle once. Leaves out the short waits that follow each step.
+    fn report(&mut self, obstacle: Obstacle) {
+        let is_due = matches!(obstacle, Obstacle::StepFailed(_)) || clock::steady_ms() >= self.step_ms + QUIET_MS;
+        if is_due && self.reported.as_ref() != Some(&obstacle) {
+            println!("Waiting: {obstacle}");
+            self.reported = Some(obstacle);
+        }
+    }
+}

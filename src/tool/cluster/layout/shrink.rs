@@ -1,0 +1,105 @@
+//! Chooses the next steps of `cairn cluster shrink`, without I/O.
+//!
+//! A primary that is not listed first loses its slots: to a listed replica by a failover, or else to the listed
+//! primaries by moves. Nodes leave only when all slots are on listed nodes.
+//!
+//! If there is nothing to remove, listed nodes may be missing. So the command can run before new nodes exist.
+
+use super::obstacle::Obstacle;
+use super::step::Step;
+use super::survey::{ListedNode, Other, OtherKind, Survey};
+
+/// Returns no steps if all members of the cluster are listed.
+pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
+    let others = survey.others();
+    if others.iter().all(|other| other.kind == OtherKind::Replaced) {
+        // An empty node knows no members, but a missing node may know some.
+        let has_seen_cluster = survey.nodes.iter().any(|node| node.assigned_slots() > 0);
+        return if has_seen_cluster { Ok(Vec::new()) } else { survey.require_all().map(|()| Vec::new()) };
+    }
+    // A mistyped address must not remove the node that the user meant.
+    survey.require_all()?;
+    let seed = survey.seed()?;
+    if let Some(foreign) = survey.nodes.iter().find(|node| !seed.knows(&node.own.id) && node.members().count() > 1) {
+        return Err(Obstacle::DifferentView(foreign.address.clone()));
+    }
+    survey.require_agreement()?;
+    let owners: Vec<&Other<'_>> = others.iter().filter(|other| other.member.slot_count() > 0).collect();
+    if let Some(lost) = owners.iter().find(|owner| owner.kind == OtherKind::Replaced) {
+        return Err(Obstacle::LostPrimary(lost.member.id.clone()));
+    }
+    // One failover at a time, because elections at the same time can take votes from each other.
+    if let Some(failover) = owners.iter().find_map(|owner| fail_over(survey, &owner.member.id)) {
+        return failover.map(|step| vec![step]);
+    }
+    // A replaced replica would stop the moves to its primary.
+    let is_due = |other: &&Other<'_>| owners.is_empty() || other.kind == OtherKind::Replaced;
+    let mut removals: Vec<&Other<'_>> = others.iter().filter(is_due).collect();
+    if !removals.is_empty() {
+        removals.sort_by_key(|other| other.member.primary.is_none());
+        return Ok(removals.into_iter().map(Step::remove).collect());
+    }
+    let is_target = |node: &&ListedNode| node.own.slot_count() > 0 && seed.knows(&node.own.id);
+    let ids = survey.nodes.iter().filter(is_target).map(|node| node.own.id.clone()).collect();
+    Ok(vec![Step::Balance { seed: seed.address.clone(), ids }])
+}
+
+/// Returns `None` if the primary has no listed replica.
+fn fail_over(survey: &Survey, primary_id: &str) -> Option<Result<Step, Obstacle>> {
+    let replicas = survey.nodes.iter().filter(|node| node.own.primary.as_deref() == Some(primary_id));
+    let best = replicas.min_by_key(|node| node.report.is_link_down())?;
+    let node = best.address.clone();
+    Some(if best.report.is_link_down() { Err(Obstacle::NotSynced(node)) } else { Ok(Step::FailOver { node }) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{outcome, survey};
+    use super::*;
+
+    fn next(layout: &str, clusters: &[&str]) -> String {
+        outcome(next_steps(&survey(layout, clusters)))
+    }
+
+    #[test]
+    fn a_shard_leaves_after_its_slots_and_its_replica_leaves_first() {
+        let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()] };
+        assert_eq!(next_steps(&survey("ab", &["a=0-8191 b>a c=8192-16383 d>c"])), Ok(vec![drain]));
+        assert_eq!(next("ab", &["a=0-16383 b>a c d>c"]), "Remove the node d; Remove the node c");
+        assert_eq!(next("ab", &["a=0-16383 b>a"]), "");
+    }
+
+    #[test]
+    fn a_listed_replica_replaces_a_primary_that_leaves() {
+        assert_eq!(next("ab", &["a>c b>c c=0-16383"]), "Make a:1 the primary of its shard");
+        assert_eq!(next("ab", &["a=0-16383 b>a c>a"]), "Remove the node c");
+    }
+
+    #[test]
+    fn listed_nodes_may_be_missing_only_if_nothing_is_to_be_removed() {
+        assert_eq!(next("ab cd", &["a=0-16383 b>a"]), "");
+        assert_eq!(next("ay", &["a=0-16383 b>a"]), r#"Unreachable("y:1")"#);
+        assert_eq!(next("ab", &["a"]), r#"Unreachable("b:1")"#);
+        assert_eq!(next("ab", &["a", "b"]), "");
+    }
+
+    #[test]
+    fn a_listed_member_that_is_down_stays() {
+        let mut survey = survey("ab", &["a=0-16383 b>a"]);
+        survey.nodes.pop();
+        survey.missing.push(("b:1".into(), Obstacle::Unreachable("b:1".into())));
+        assert_eq!(next_steps(&survey), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_replaced_id_is_removed_only_to_allow_moves() {
+        assert_eq!(next("ab", &["a=0-16383 B>a", "b"]), "");
+        assert_eq!(next("ab", &["a=0-8191 B>a c=8192-16383", "b"]), "Remove the node B");
+        assert_eq!(next("ab", &["A=0-8191 b>A c=8192-16383", "a"]), r#"LostPrimary("A")"#);
+    }
+
+    #[test]
+    fn nodes_of_two_clusters_are_not_removed() {
+        assert_eq!(next("a c", &["a=0-16383", "c=0-16383 d>c"]), r#"DifferentView("c:1")"#);
+    }
+}

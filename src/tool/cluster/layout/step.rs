@@ -1,0 +1,98 @@
+//! The changes that a round can make. Each can run again after a failure.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use super::survey::Other;
+use crate::tool::cluster::client::Client;
+use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::cluster::{Credentials, members, rebalance};
+use crate::tool::error::ToolError;
+
+/// `node` and `seed` are the addresses of listed nodes. `seed` is a member of the cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Meet {
+        seed: String,
+        node: String,
+        peer: SocketAddr,
+        bus_port: String,
+    },
+    Replicate {
+        node: String,
+        primary: String,
+        primary_id: String,
+    },
+    AssignSlots {
+        node: String,
+        first: u16,
+        last: u16,
+    },
+    /// Gives the primaries with these ids equal shares, and all other primaries no slots.
+    Balance {
+        seed: String,
+        ids: Vec<String>,
+    },
+    FailOver {
+        node: String,
+    },
+    Remove {
+        seed: String,
+        id: String,
+    },
+}
+
+impl Step {
+    pub fn remove(other: &Other<'_>) -> Step {
+        Step::Remove { seed: other.witness.address.clone(), id: other.member.id.clone() }
+    }
+
+    pub fn run(&self, credentials: &Credentials) -> Result<(), ToolError> {
+        let send = |node: &str, words: &[&str]| -> Result<(), ToolError> {
+            Client::connect(node, credentials)?.run(&[&["CLUSTER"], words].concat())?;
+            Ok(())
+        };
+        match self {
+            Step::Meet { seed, peer, bus_port, .. } => {
+                send(seed, &["MEET", &peer.ip().to_canonical().to_string(), &peer.port().to_string(), bus_port])
+            }
+            Step::Replicate { node, primary_id, .. } => send(node, &["REPLICATE", primary_id]),
+            Step::AssignSlots { node, first, last } => {
+                send(node, &["ADDSLOTSRANGE", &first.to_string(), &last.to_string()])
+            }
+            Step::Balance { seed, ids } => balance(seed, ids, credentials),
+            Step::FailOver { node } => send(node, &["FAILOVER"]),
+            Step::Remove { seed, id } => members::remove_node(seed, credentials, id),
+        }
+    }
+}
+
+fn balance(seed: &str, ids: &[String], credentials: &Credentials) -> Result<(), ToolError> {
+    let primaries = view::read_primaries(seed, credentials)?;
+    // After a failover since the survey, the new primary would get the weight 0.
+    if let Some(id) = ids.iter().find(|id| primaries.iter().all(|primary| primary.id != **id)) {
+        return Err(format!("{id} is no longer a working primary").into());
+    }
+    let is_kept = |primary: &NodeView| ids.contains(&primary.id);
+    if let Some(source) = primaries.iter().find(|primary| primary.slot_count() > 0) {
+        for new in primaries.iter().filter(|primary| is_kept(primary) && primary.slot_count() == 0) {
+            let [from, to] = [source, new].map(|node| Client::connect(&node.address, credentials));
+            members::copy_functions(&mut from?, &mut to?)?;
+        }
+    }
+    let weights: Vec<f64> = primaries.iter().map(|primary| if is_kept(primary) { 1.0 } else { 0.0 }).collect();
+    rebalance::balance(credentials, &primaries, &weights, &Default::default()).map(drop)
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Step::Meet { node, .. } => write!(out, "Add {node}"),
+            Step::Replicate { node, primary, .. } => write!(out, "Make {node} a replica of {primary}"),
+            Step::AssignSlots { node, first, last } => write!(out, "Give the slots {first}-{last} to {node}"),
+            Step::Balance { ids, .. } => write!(out, "Give each of the {} shards its share of the slots", ids.len()),
+            Step::FailOver { node } => write!(out, "Make {node} the primary of its shard"),
+            Step::Remove { id, .. } => write!(out, "Remove the node {id}"),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! What the listed nodes say about themselves and about the cluster.
+//!
+//! The nodes answer at different times. So [`Survey::require_agreement`] must pass before a step relies on roles.
+
+use std::net::SocketAddr;
+
+use super::arguments::LayoutArguments;
+use super::obstacle::Obstacle;
+use crate::tool::cluster::Credentials;
+use crate::tool::cluster::client::{Client, in_parallel, split_address};
+use crate::tool::cluster::view::{NodeReport, NodeView, REPORT_TIMEOUT};
+
+/// A listed node that has answered.
+pub(super) struct ListedNode {
+    /// The address on the command line.
+    pub address: String,
+    /// Index of its shard on the command line.
+    pub shard: usize,
+    pub peer: SocketAddr,
+    /// Its own line of CLUSTER NODES.
+    pub own: NodeView,
+    pub report: NodeReport,
+}
+
+impl ListedNode {
+    fn read(address: &str, shard: usize, credentials: &Credentials) -> Result<ListedNode, Obstacle> {
+        let mut client = Client::connect_within(address, credentials, REPORT_TIMEOUT)?;
+        let report = NodeReport::read(&mut client)?;
+        let own = report.myself().cloned().ok_or_else(|| Obstacle::DifferentView(address.into()))?;
+        Ok(ListedNode { address: address.into(), shard, peer: client.peer()?, own, report })
+    }
+
+    /// Returns the nodes that this node knows, including itself. A node in a handshake has no real id yet.
+    pub fn members(&self) -> impl Iterator<Item = &NodeView> {
+        self.report.view.iter().filter(|member| !member.has("handshake"))
+    }
+
+    pub fn knows(&self, id: &str) -> bool {
+        self.members().any(|member| member.id == id)
+    }
+
+    /// Returns the number of slots that have an owner in the view of this node.
+    pub fn assigned_slots(&self) -> usize {
+        self.members().map(NodeView::slot_count).sum()
+    }
+
+    /// Returns true if this node may now have the place of `member`, which is another node.
+    fn replaces(&self, member: &NodeView) -> bool {
+        let peer = format!("{}:{}", self.peer.ip().to_canonical(), self.peer.port());
+        // A name is better evidence, because an IP address can pass to an unrelated node.
+        is_named(member, &self.address)
+            || member.hostname.is_empty() && (member.address == peer || member.has("noaddr"))
+    }
+}
+
+/// Returns true if `address` has the host name or the IP address of `member`.
+fn is_named(member: &NodeView, address: &str) -> bool {
+    let (host, port) = split_address(address);
+    let has_port = member.has("noaddr") || split_address(&member.address).1 == port;
+    member.address == address || has_port && member.hostname.eq_ignore_ascii_case(host)
+}
+
+pub(super) struct Survey {
+    pub shard_count: usize,
+    /// The nodes that have answered, in the order of the command line.
+    pub nodes: Vec<ListedNode>,
+    /// The addresses of the other listed nodes, each with the reason.
+    pub missing: Vec<(String, Obstacle)>,
+}
+
+impl Survey {
+    pub fn read(arguments: &LayoutArguments) -> Survey {
+        let shards = arguments.shards.iter().enumerate();
+        let listed: Vec<_> = shards.flat_map(|(at, shard)| shard.0.iter().map(move |address| (address, at))).collect();
+        let answers =
+            in_parallel(&listed, |(address, shard)| ListedNode::read(address, *shard, &arguments.credentials));
+        let mut survey = Survey { shard_count: arguments.shards.len(), nodes: Vec::new(), missing: Vec::new() };
+        for ((address, _), answer) in listed.into_iter().zip(answers) {
+            match answer {
+                Ok(node) => survey.nodes.push(node),
+                Err(obstacle) => survey.missing.push((address.clone(), obstacle)),
+            }
+        }
+        survey
+    }
+
+    /// Checks that each listed address has a node of its own.
+    pub fn require_all(&self) -> Result<(), Obstacle> {
+        let obstacles = self.missing.iter().map(|(_, obstacle)| obstacle);
+        if let Some(obstacle) = obstacles.min_by_key(|obstacle| !obstacle.is_final()) {
+            return Err(obstacle.clone());
+        }
+        for (at, node) in self.nodes.iter().enumerate() {
+            if let Some(same) = self.nodes[..at].iter().find(|earlier| earlier.own.id == node.own.id) {
+                return Err(Obstacle::ListedTwice(same.address.clone(), node.address.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the node whose view stands for the cluster: the first of those that know the most slots.
+    pub fn seed(&self) -> Result<&ListedNode, Obstacle> {
+        self.nodes.iter().rev().max_by_key(|node| node.assigned_slots()).ok_or(Obstacle::NoCluster)
+    }
+
+    pub fn find(&self, id: &str) -> Option<&ListedNode> {
+        self.nodes.iter().find(|node| node.own.id == id)
+    }
+
+    pub fn shard(&self, shard: usize) -> impl Iterator<Item = &ListedNode> + Clone {
+        self.nodes.iter().filter(move |node| node.shard == shard)
+    }
+
+    /// Returns each member of the cluster that is no listed node, with a listed node that knows it.
+    pub fn others(&self) -> Vec<Other<'_>> {
+        let mut others: Vec<Other<'_>> = Vec::new();
+        for witness in &self.nodes {
+            for member in witness.members() {
+                let is_listed = self.find(&member.id).is_some()
+                    || self.missing.iter().any(|(address, _)| is_named(member, address));
+                if !is_listed && others.iter().all(|other| other.member.id != member.id) {
+                    let is_replaced = self.nodes.iter().any(|node| node.replaces(member));
+                    let kind = if is_replaced { OtherKind::Replaced } else { OtherKind::NotListed };
+                    others.push(Other { member, witness, kind });
+                }
+            }
+        }
+        others
+    }
+
+    /// Checks that the listed members of the seed's cluster know each other with the right roles and slots.
+    pub fn require_agreement(&self) -> Result<(), Obstacle> {
+        let seed = self.seed()?;
+        let members = || self.nodes.iter().filter(|node| seed.knows(&node.own.id));
+        let sees = |node: &ListedNode, real: &NodeView| {
+            node.members()
+                .any(|seen| (&seen.id, &seen.primary, &seen.ranges) == (&real.id, &real.primary, &real.ranges))
+        };
+        let owners = || seed.members().filter(|member| member.slot_count() > 0);
+        let agrees = |node| members().map(|other| &other.own).chain(owners()).all(|real| sees(node, real));
+        members().find(|node| !agrees(node)).map_or(Ok(()), |node| Err(Obstacle::DifferentView(node.address.clone())))
+    }
+
+    /// Returns a text that changes if a node answers, joins, leaves, syncs, or gets another role or other slots.
+    pub fn fingerprint(&self) -> String {
+        let describe = |node: &ListedNode| {
+            let (own, is_link_down) = (&node.own, node.report.is_link_down());
+            format!("{} {:?} {} {} {is_link_down}\n", own.id, own.primary, own.slot_count(), node.members().count())
+        };
+        self.nodes.iter().map(describe).collect()
+    }
+}
+
+pub(super) struct Other<'s> {
+    pub member: &'s NodeView,
+    pub witness: &'s ListedNode,
+    pub kind: OtherKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OtherKind {
+    /// A listed node with another id has its address. This happens if a node starts with an empty directory.
+    Replaced,
+    NotListed,
+}
