@@ -34,9 +34,10 @@ LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
 LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
+LONG_kubernetes := kubernetes-tests
 LONG_soak := soak
 LONG_packages := package-tests
-ALL_PARTS := unit sim1 sim2 suites peers cluster soak packages
+ALL_PARTS := unit sim1 sim2 suites peers cluster kubernetes soak packages
 PARTS ?= $(ALL_PARTS)
 long_targets = $(foreach part,$(1),$(or $(LONG_$(part)),$(error There is no part "$(part)". The parts are: $(ALL_PARTS))))
 
@@ -48,7 +49,7 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients guide-clients
+    series-oracle sketch-clients guide-clients kubernetes-tests
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -148,9 +149,11 @@ sketch-clients: test-build ## Run the functions of four client libraries for ske
 	$(STAGE) 'Real clients with sketches and time series'
 	tests/clients/sketches $(TEST_SERVER)
 
-guide-clients: test-build ## Run the examples of docs/connecting.md
+guide-clients: test-build ## Run the examples of the manual
 	$(STAGE) 'The examples of the guide to connecting'
 	tests/clients/guide $(TEST_SERVER)
+	$(STAGE) 'The other examples of the manual'
+	tests/docs/examples $(TEST_SERVER)
 
 json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis, Redis Stack and Valkey and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, rejson-2.so and valkey-json.so))
@@ -193,6 +196,11 @@ web-tests: test-build ## Test the metrics with Prometheus, and the page with Chr
 	$(STAGE) 'Metrics and the page'
 	tests/isolated tests/monitoring/run $(TARGET_DIR)/debug
 	CAIRN_PROGRAMS=$(TARGET_DIR)/debug tests/isolated node tests/page/page.test.mjs
+
+kubernetes-tests: test-build ## Install, restart, upgrade and scale the Helm chart under load, which takes about 7 minutes
+	@tests/setup.sh kubernetes
+	$(STAGE) 'The Helm chart'
+	tests/isolated tests/kubernetes/run $(TARGET_DIR)/debug
 
 package-tests: build deb setup-test ## As root, test the packages, cargo install and the commands of README.md
 	@tests/setup.sh packages

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Checks that the machine has all tools to build (`build`, `dist`), test (`test`, `tls`, `web`, `packages`), replicate with other servers (`peers`) or
+# Checks that the machine has all tools to build (`build`, `dist`), test (`test`, `tls`, `web`, `packages`, `kubernetes`), replicate with other servers (`peers`) or
 # measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
 # the packages, and the script fails.
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
 # `modules` installs Redis 7.4, which loads the modules of Redis Stack. `bench-indexes` installs WordNet and the libraries of benches/requirements.txt.
+# `kubernetes` installs Helm, kubectl and a control plane.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|modules|bench|bench-indexes}
+purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|kubernetes|peers|modules|bench|bench-indexes}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -46,6 +47,12 @@ fi
 if [[ $purpose == packages ]]; then
     need debootstrap debootstrap
     need systemd-nspawn systemd-container
+fi
+if [[ $purpose == kubernetes ]]; then
+    need ip iproute2
+    need openssl openssl
+    need python3 python3
+    need redis-cli redis-tools
 fi
 if [[ $purpose == tls ]]; then
     echo 'if {[catch {package require tls}]} {exit 1}' | tclsh 2>/dev/null || packages+=(tcl-tls)
@@ -114,13 +121,13 @@ fi
 work=$PWD/tests/clients/.work
 conda=$(command -v micromamba || command -v mamba || command -v conda || true)
 
-# install_program NAME DIRECTORY PROGRAM VERSION: installs a program from conda-forge, unless it is installed.
+# install_program NAME DIRECTORY PROGRAM VERSION [PACKAGE]: installs a program from conda-forge, unless it is installed.
 install_program() {
     if [[ -x $work/$2/bin/$3 ]]; then
         return
     elif [[ -n $conda ]]; then
         echo "Installing $1 $4 in $work/$2"
-        "$conda" create --quiet --yes --prefix "$work/$2" --channel conda-forge "$3=$4"
+        "$conda" create --quiet --yes --prefix "$work/$2" --channel conda-forge "${5:-$3}=$4"
     elif [[ $purpose == test && ${CI:-} != true ]]; then
         echo "micromamba is missing, so $1 is not installed. The checks with $1 are left out."
     else
@@ -136,6 +143,12 @@ fi
 if [[ $purpose == bench-indexes ]]; then
     python3 -m venv benches/.work/venv
     benches/.work/venv/bin/pip install --quiet --disable-pip-version-check -r benches/requirements.txt
+fi
+if [[ $purpose == kubernetes ]]; then
+    install_program Helm kubernetes/helm helm 4.2 kubernetes-helm
+    install_program etcd kubernetes/etcd etcd 3.4
+    install_program Kubernetes kubernetes/server kube-apiserver 1.34 kubernetes-server
+    install_program kubectl kubernetes/client kubectl 1.34 kubernetes-client
 fi
 if [[ $purpose == modules ]]; then
     install_program Redis redis7 redis-server 7.4

@@ -1,0 +1,86 @@
+{{/* The fields that the pods of the servers and of the Jobs have in common. */}}
+{{- define "cairn.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with .Values.tls.secret }}
+volumes:
+  - name: tls
+    secret:
+      secretName: {{ quote . }}
+      defaultMode: 0440
+{{- end }}
+{{- end }}
+
+{{/* The fields that their containers have in common. */}}
+{{- define "cairn.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* `cairn` and `redis-cli` read this variable. */}}
+{{- define "cairn.password" -}}
+- name: REDISCLI_AUTH
+  valueFrom:
+    secretKeyRef:
+      name: {{ required "Set auth.secret to the name of a Secret with the password." .Values.auth.secret | quote }}
+      key: {{ quote .Values.auth.key }}
+{{- end }}
+
+{{/* The spec of a Job that runs `cairn cluster COMMAND` for the shards of the values. Takes `root` and `command`. */}}
+{{- define "cairn.job" -}}
+{{- $command := .command -}}
+{{- with .root -}}
+{{- $root := . -}}
+template:
+  metadata:
+    labels:
+      {{- include "cairn.releaseLabels" . | nindent 6 }}
+      app.kubernetes.io/component: {{ $command }}
+  spec:
+    restartPolicy: Never
+    {{- include "cairn.pod" . | nindent 4 }}
+    containers:
+      - name: {{ $command }}
+        {{- include "cairn.container" . | nindent 8 }}
+        command: [cairn, cluster, {{ $command }}]
+        args:
+          - --timeout={{ int .Values.cluster.timeoutSeconds }}
+          {{- if .Values.tls.secret }}
+          - --tls
+          - --cacert=/tls/ca.crt
+          - --cert=/tls/tls.crt
+          - --key=/tls/tls.key
+          {{- end }}
+          {{- range $shard := until (int .Values.cluster.shards) }}
+          {{- $pods := list }}
+          {{- range $pod := until (int (add1 $root.Values.cluster.replicas)) }}
+          {{- $pods = append $pods (printf "%s-%d-%d.%s:6379" (include "cairn.name" $root) $shard $pod (include "cairn.domain" $root)) }}
+          {{- end }}
+          - {{ join "," $pods | quote }}
+          {{- end }}
+        env: {{- include "cairn.password" . | nindent 10 }}
+        resources: {{- toYaml .Values.cluster.jobResources | nindent 10 }}
+        {{- if .Values.tls.secret }}
+        volumeMounts:
+          - { name: tls, mountPath: /tls, readOnly: true }
+        {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,67 @@
+{{/* The arguments of cairn-server. Kubernetes replaces each $(NAME) by a variable of the container. */}}
+{{- define "cairn.serverArguments" -}}
+- --dir /data
+- --requirepass
+- $(REDISCLI_AUTH)
+{{- if .Values.metrics.secret }}
+- --user
+- $(METRICS_USER)
+- "on"
+- ">$(METRICS_PASSWORD)"
+- +info
+- +latency|histogram
+- +latency|latest
+- +slowlog|len
+- +cluster|getslotmigrations
+{{- end }}
+{{- if .Values.tls.secret }}
+- --port 0
+- --tls-port 6379
+- --tls-cert-file /tls/tls.crt
+- --tls-key-file /tls/tls.key
+- --tls-ca-cert-file /tls/ca.crt
+- --tls-auth-clients {{ .Values.tls.authClients | ternary "yes" "no" }}
+- --tls-auto-reload-interval 60
+- --tls-replication yes
+- --tls-cluster yes
+{{- end }}
+{{- if .Values.cluster.enabled }}
+- --masterauth
+- $(REDISCLI_AUTH)
+- --cluster-enabled yes
+- --cluster-announce-ip $(POD_IP)
+{{- /* With the names, nodes and clients find a pod that has a new address. */}}
+- --cluster-announce-hostname $(POD_NAME).{{ include "cairn.domain" . }}
+- --cluster-preferred-endpoint-type hostname
+{{- /* A replica stays in its StatefulSet's shard. In another shard, it could share a machine with its primary. */}}
+- --cluster-allow-replica-migration no
+- --repl-diskless-sync-delay 0
+{{- end }}
+{{- range .Values.config }}
+- {{ printf "--%s" . | quote }}
+{{- end }}
+{{- end }}
+
+{{/* Keeps the pods of one shard apart, and all other pods if there are enough machines. Takes `root` and `labels`. */}}
+{{- define "cairn.antiAffinity" -}}
+{{- $cluster := .root.Values.cluster -}}
+{{- if eq $cluster.antiAffinity "required" -}}
+requiredDuringSchedulingIgnoredDuringExecution:
+  - topologyKey: {{ quote $cluster.topologyKey }}
+    labelSelector:
+      matchLabels: {{- .labels | nindent 8 }}
+{{ end -}}
+preferredDuringSchedulingIgnoredDuringExecution:
+  {{- if eq $cluster.antiAffinity "preferred" }}
+  - weight: 100
+    podAffinityTerm:
+      topologyKey: {{ quote $cluster.topologyKey }}
+      labelSelector:
+        matchLabels: {{- .labels | nindent 10 }}
+  {{- end }}
+  - weight: 20
+    podAffinityTerm:
+      topologyKey: {{ quote $cluster.topologyKey }}
+      labelSelector:
+        matchLabels: {{- include "cairn.serverLabels" .root | nindent 10 }}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- if .Values.cluster.enabled }}
+{{- $spec := include "cairn.job" (dict "root" . "command" "create") }}
+# Joins new pods, and gives new shards their slots.
+# It is no hook: `helm install --wait` would run a hook only when the pods are ready, and they need this Job for that.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job runs once and cannot change. So each revision and each spec has another name.
+  name: {{ include "cairn.name" . }}-create-{{ printf "%d %s" .Release.Revision $spec | sha256sum | trunc 8 }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+spec:
+  backoffLimit: 10
+  {{- $spec | nindent 2 }}
+{{- end }}

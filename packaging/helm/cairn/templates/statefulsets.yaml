@@ -1,0 +1,93 @@
+{{- /* One StatefulSet for a single server, or one for each shard. Any pod of a shard can be its primary. */ -}}
+{{- $isCluster := .Values.cluster.enabled }}
+{{- range $shard := until ($isCluster | ternary (int .Values.cluster.shards) 1) }}
+{{- with $ }}
+{{- $labels := include "cairn.serverLabels" . }}
+{{- if $isCluster }}
+{{- $labels = printf "%s\ncairn/shard: \"%d\"" $labels $shard }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "cairn.name" . }}{{ if $isCluster }}-{{ $shard }}{{ end }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "cairn.name" . }}-pods
+  replicas: {{ $isCluster | ternary (add1 .Values.cluster.replicas) 1 }}
+  # A node of a cluster is ready only when the others run, so no pod may wait for another.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ int .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- $labels | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "cairn.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- if $isCluster }}
+      affinity:
+        podAntiAffinity: {{- include "cairn.antiAffinity" (dict "root" . "labels" $labels) | nindent 10 }}
+      {{- end }}
+      containers:
+        - name: server
+          {{- include "cairn.container" . | nindent 10 }}
+          command: [cairn-server, /etc/cairn/cairn.conf]
+          args: {{- include "cairn.serverArguments" . | nindent 12 }}
+          env:
+            {{- include "cairn.password" . | nindent 12 }}
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            {{- with .Values.metrics.secret }}
+            - name: METRICS_USER
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: username } }
+            - name: METRICS_PASSWORD
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: password } }
+            {{- end }}
+          ports:
+            - { name: redis, containerPort: 6379 }
+            - { name: metrics, containerPort: 9121 }
+            {{- if $isCluster }}
+            - { name: bus, containerPort: 16379 }
+            {{- end }}
+          # /healthz also answers while the server loads its data, so a long start needs no startup probe.
+          livenessProbe:
+            httpGet: { path: /healthz, port: metrics }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            {{- if .Values.tls.secret }}
+            - { name: tls, mountPath: /tls, readOnly: true }
+            {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote .Values.storage.size }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,88 @@
+# The guide is docs/kubernetes.md in the source of Cairn.
+
+# Build the image with the Dockerfile of the source. There is no published image.
+image:
+  repository: cairn
+  # Empty means the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+auth:
+  # Name of a Secret with the password. Required.
+  secret: ""
+  # Key of the password in this Secret.
+  key: password
+
+tls:
+  # Name of a Secret with tls.crt, tls.key and ca.crt. With it, all connections use TLS.
+  # The pods also show the certificate as clients, so it must allow both serverAuth and clientAuth.
+  secret: ""
+  # Whether clients need a certificate, too.
+  authClients: false
+
+cluster:
+  # false means one server. Do not change this for an installed release.
+  enabled: false
+  # Change only one of these two numbers in each upgrade.
+  shards: 3
+  # Replicas of each primary.
+  replicas: 1
+  # `required` never puts two pods of a shard on one machine. `preferred` does so if it must.
+  antiAffinity: required
+  # The label of nodes that tells machines apart. Use topology.kubernetes.io/zone for zones.
+  topologyKey: kubernetes.io/hostname
+  # A Job that changes the cluster fails after this many seconds without progress.
+  timeoutSeconds: 240
+  jobResources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 256Mi }
+
+# Lines of the configuration file, for example "replica-acks 1" or "maxmemory-policy allkeys-lhd".
+config: []
+
+# The volume of each pod. Kubernetes refuses to change these values for an installed release.
+storage:
+  size: 8Gi
+  # Empty means the default class.
+  className: ""
+
+# maxmemory is 75 % of the memory limit. The number of workers follows the CPU limit, if there is one.
+resources:
+  requests: { cpu: 250m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+metrics:
+  # Name of a Secret with a username and a password. This user can only read the metrics.
+  secret: ""
+  # A PodMonitor for the Prometheus Operator. It needs metrics.secret.
+  podMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+
+# Seconds for which a new pod must be ready before an upgrade replaces the next pod of its shard.
+minReadySeconds: 10
+# Seconds in which a primary hands over, and writes its data to the disk.
+terminationGracePeriodSeconds: 300
+clusterDomain: cluster.local
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# 990 is the user of the image.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 990
+  runAsGroup: 990
+  fsGroup: 990
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }

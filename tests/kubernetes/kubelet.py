@@ -1,0 +1,93 @@
+"""Stands for the parts of Kubernetes that need machines: the kubelets, the provisioner of volumes, and DNS.
+
+DNS is a hosts file with the ready endpoints of the Services. The name of a Service leads straight to its pods.
+"""
+
+import ipaddress
+import threading
+from pathlib import Path
+
+from control_plane import run
+from pod import Pod
+
+MACHINES = 4
+
+
+class Kubelet(threading.Thread):
+    def __init__(self, api, folder, programs):
+        super().__init__(daemon=True)
+        self.api, self.folder, self.programs = api, folder, programs
+        self.pods, self.problems, self.is_closed = {}, [], threading.Event()
+        self.new_addresses = map(str, ipaddress.ip_network("10.88.0.0/17").hosts())
+        # The address for the next pod with each name, if it must not get a new address.
+        self.chosen_addresses = {}
+        (folder / "hosts").touch()
+        run("mount", "--bind", folder / "hosts", "/etc/hosts")
+        run("mount", "-t", "tmpfs", "tmpfs", "/run")  # for `ip netns`
+        for number in range(MACHINES):
+            name, size = f"machine{number}", {"cpu": "64", "memory": "256Gi", "pods": "100"}
+            status = {"capacity": size, "allocatable": size, "conditions": [{"type": "Ready", "status": "True"}]}
+            metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
+            api.request("POST", "/api/v1/nodes", {"metadata": metadata, "status": status})
+        self.start()
+
+    def run(self):
+        try:
+            while not self.is_closed.wait(0.2):
+                self.provide_volumes()
+                self.follow_pods()
+                self.write_hosts()
+        except Exception as error:
+            self.problems.append(f"kubelet: {error!r}")
+
+    def running(self, name):
+        [pod] = (pod for pod in list(self.pods.values()) if pod.name == name and pod.is_alive())
+        return pod
+
+    def provide_volumes(self):
+        for claim in self.api.items("/api/v1/persistentvolumeclaims"):
+            if not claim["spec"].get("volumeName"):
+                reference = {key: claim["metadata"][key] for key in ("namespace", "name", "uid")}
+                name = f"volume-{reference['uid']}"
+                spec = {"claimRef": reference, "accessModes": claim["spec"]["accessModes"],
+                        "capacity": claim["spec"]["resources"]["requests"], "hostPath": {"path": f"/{name}"}}
+                self.api.change("POST", "/api/v1/persistentvolumes", {"metadata": {"name": name}, "spec": spec})
+
+    def follow_pods(self):
+        for manifest in self.api.items("/api/v1/pods"):
+            metadata = manifest["metadata"]
+            name, pod = metadata["name"], self.pods.get(metadata["uid"])
+            if "deletionTimestamp" in metadata:
+                if pod:
+                    pod.is_deleted.set()
+                if not pod or not pod.is_alive():
+                    options = {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}
+                    self.api.change("DELETE", f"/api/v1/namespaces/{metadata['namespace']}/pods/{name}", options)
+            elif not pod and manifest["spec"].get("nodeName"):
+                chosen = self.chosen_addresses.get(name)
+                if not any(other.address == chosen and other.is_alive() for other in self.pods.values()):
+                    pod = Pod(self, manifest, self.chosen_addresses.pop(name, None) or next(self.new_addresses))
+                    self.pods[pod.uid] = pod
+                    pod.start()
+
+    def write_hosts(self):
+        lines = ["127.0.0.1 localhost"]
+        for endpoints in self.api.items("/apis/discovery.k8s.io/v1/endpointslices"):
+            metadata = endpoints["metadata"]
+            service = f"{metadata['labels']['kubernetes.io/service-name']}.{metadata['namespace']}.svc.cluster.local"
+            for endpoint in endpoints["endpoints"] or []:
+                name = f"{endpoint['hostname']}.{service}" if "hostname" in endpoint else service
+                if endpoint["conditions"]["ready"]:
+                    lines.append(f"{endpoint['addresses'][0]} {name}")
+        text, hosts = "\n".join(lines) + "\n", Path("/etc/hosts")
+        if hosts.read_text() != text:
+            hosts.write_text(text)
+
+    def close(self):
+        self.is_closed.set()
+        self.join()
+        for pod in self.pods.values():
+            pod.is_crashing = True
+            if pod.process:
+                pod.process.kill()
+            pod.join()

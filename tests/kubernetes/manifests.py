@@ -1,0 +1,60 @@
+"""Checks the rendered manifests with Helm and the API server, without running them."""
+
+import json
+import tomllib
+from pathlib import Path
+
+from control_plane import CommandError, run
+from release import CHART, make_namespace, options
+
+SECRET = {"auth.secret": "auth"}
+CLUSTER = SECRET | {"cluster.enabled": True}
+EVERYTHING = CLUSTER | {
+    "image.repository": "registry.example/cairn", "image.tag": "1", "image.pullSecrets": ["pull"], "auth.key": "1",
+    "tls.secret": "tls", "tls.authClients": True, "cluster.shards": 11, "cluster.replicas": 2,
+    "cluster.antiAffinity": "preferred", "cluster.topologyKey": "topology.kubernetes.io/zone",
+    "config": ["replica-acks 1", 'save ""'], "storage.className": "fast", "metrics.secret": "metrics",
+    "metrics.podMonitor.enabled": True, "metrics.podMonitor.labels": {"a": "b"}, "podAnnotations": {"a": "b"},
+    "podLabels": {"a": "b"}, "nodeSelector": {"a": "b"}, "tolerations": [{"key": "a", "operator": "Exists"}],
+    "priorityClassName": "high",
+}
+REFUSED = [
+    ("cairn", {}, "Set auth.secret"),
+    ("cairn", CLUSTER | {"cluster.shards": 2}, "shards"),
+    ("cairn", CLUSTER | {"cluster.shard": 4}, "shard"),
+    ("cairn", SECRET | {"config": ["appendonly"]}, "config"),
+    ("cairn", SECRET | {"metrics.podMonitor.enabled": True}, "needs metrics.secret"),
+    ("x" * 41, SECRET, "shorter name"),
+]
+
+
+def define_pod_monitor():
+    """Lets the API server store PodMonitors. This definition accepts any fields, unlike that of the operator."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    name = "podmonitors.monitoring.coreos.com"
+    run("kubectl", "create", "-f", "-", text=json.dumps({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name},
+        "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced",
+                 "names": {"kind": "PodMonitor", "plural": "podmonitors"},
+                 "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]},
+    }))
+    run("kubectl", "wait", "--for=condition=Established", f"crd/{name}")
+
+
+def manifests(_kubelet):
+    version = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert f'appVersion: "{version}"' in Path(CHART, "Chart.yaml").read_text(), "Chart.yaml has another appVersion"
+    make_namespace("manifests")
+    accepted = [("cairn", SECRET), ("cairn", CLUSTER | {"cluster.replicas": 0}), ("x" * 40, EVERYTHING)]
+    for name, values in accepted:
+        run("helm", "lint", "--strict", CHART, *options(values))
+        text = run("helm", "template", "-n", "manifests", name, CHART, *options(values))
+        run(*"kubectl create --dry-run=server --validate=strict --warnings-as-errors -f -".split(), text=text)
+    for name, values, reason in REFUSED:
+        try:
+            run("helm", "template", name, CHART, *options(values))
+        except CommandError as error:
+            assert reason in str(error).partition("failed:\n")[2], error
+        else:
+            raise AssertionError(f"Helm accepts {values}")
+    print(f"ok  manifests: {len(accepted)} sets of values are valid, and {len(REFUSED)} are refused", flush=True)

@@ -1,0 +1,184 @@
+"""What happens to a release. `Release.step` checks the cluster and all acknowledged writes after each change."""
+
+import http.client
+import re
+import shlex
+import socket
+from base64 import b64encode
+from pathlib import Path
+
+from control_plane import CommandError, run, wait_until
+from load import Client, ReplyError
+from release import METRICS_LOGIN, SERVERS, Release
+
+FAST = {"minReadySeconds": 2}
+FUNCTION = "#!lua name=library\nredis.register_function('answer', function() return 42 end)"
+
+
+def assert_fails(reason, action, *arguments):
+    try:
+        action(*arguments)
+    except CommandError as error:
+        assert reason in str(error), error
+    else:
+        raise AssertionError(f"{arguments} has succeeded")
+
+
+def check_access(release):
+    """Checks the passwords, and scrapes each pod as its PodMonitor says."""
+    commands = [("DBSIZE",), ("AUTH", *METRICS_LOGIN), ("DBSIZE",)]
+    replies = Client(release.service, None, release.tls).run_on(release.service, commands)
+    assert [str(reply).split()[0] for reply in replies] == ["NOAUTH", "OK", "NOPERM"], replies
+    monitor = release.api.get(f"/apis/monitoring.coreos.com/v1/namespaces/{release.namespace}/podmonitors/cairn")
+    [endpoint] = monitor["spec"]["podMetricsEndpoints"]
+    for name, manifest in release.servers().items():
+        assert monitor["spec"]["selector"]["matchLabels"].items() <= manifest["metadata"]["labels"].items()
+        pod = release.kubelet.running(name)
+        login = b":".join(pod.secret(part["name"])[part["key"]]
+                          for part in map(endpoint["basicAuth"].get, ("username", "password")))
+        link = http.client.HTTPConnection(pod.address, pod.port(endpoint["port"]))
+        link.sock = socket.create_connection((link.host, link.port), timeout=10)
+        if endpoint.get("scheme") == "https":
+            link.sock = release.tls.wrap_socket(link.sock, server_hostname=endpoint["tlsConfig"]["serverName"])
+        link.request("GET", endpoint["path"], headers={"Authorization": f"Basic {b64encode(login).decode()}"})
+        text = link.getresponse().read().decode()
+        assert "\nredis_connected_clients " in text, text[:500]
+
+
+def guide(kubelet):
+    """Runs the commands of the guide, and compares the output of `kubectl exec`. Nothing here can build an image."""
+    release = Release(kubelet, "default", password="change-me")
+    text = Path("docs/kubernetes.md").read_text().replace("\\\n", "")
+    shards = 3
+    commands = re.findall(r"^    \$ (.*)\n((?:    [^$].*\n)*)", text, re.MULTILINE)
+    assert len(commands) > 5, commands
+    for line, output in commands:
+        words = shlex.split(line)
+        if words[:2] == ["kubectl", "exec"]:
+            printed = kubelet.running(words[2]).execute(*words[4:])
+            assert printed.split() == output.split(), f"{line} prints {printed}"
+        elif words[0] == "helm":
+            shards = int(found[1]) if (found := re.search(r"shards=(\d+)", line)) else shards
+            with release.step(f"helm {words[1]}, {shards} shards", shards, 1):
+                run(*words)
+        elif words[0] != "docker":
+            run(*words)
+    release.uninstall()
+
+
+def single(kubelet):
+    release = Release(kubelet, "single")
+    with release.step("install"):
+        release.install(release.make_secrets(has_tls=False) | FAST)
+    check_access(release)
+    with release.step("upgrade"), release.replacing_all_pods():
+        release.upgrade({"config": ["maxmemory-policy allkeys-lhd"]})
+    assert release.ask("cairn-0", "CONFIG", "GET", "maxmemory-policy")[1] == "allkeys-lhd"
+    with release.step("kill"):
+        crash(release, ["cairn-0"])
+    release.uninstall()
+
+
+def crash(release, names):
+    pods = [release.kubelet.running(name) for name in names]
+    for pod in pods:
+        pod.is_crashing = True
+        pod.process.kill()
+    # The StatefulSet replaces a pod that has ended.
+    ended = {pod.uid for pod in pods}
+    wait_until("the pods are new", lambda: not ended & {pod["metadata"]["uid"] for pod in release.servers().values()})
+
+
+def restarts(kubelet):
+    release = Release(kubelet, "restarts")
+    with release.step("install", 3, 1):
+        release.install(release.make_secrets(has_tls=False) | FAST | {"cluster.enabled": True})
+    check_access(release)
+    old = release.addresses()
+    with release.step("restart of all, with new addresses", 3, 1), release.replacing_all_pods():
+        release.kubectl("delete", "pods", "-l", SERVERS, "--wait=false")
+    assert not set(old.values()) & set(release.addresses().values())
+    names, addresses = zip(*release.addresses().items(), strict=True)
+    swapped = dict(zip(names, addresses[1:] + addresses[:1], strict=True))
+    with release.step("kill of all, with each other's addresses", 3, 1):
+        kubelet.chosen_addresses = dict(swapped)
+        crash(release, names)
+    assert release.addresses() == swapped
+    with release.step("rolling upgrade", 3, 1), release.replacing_all_pods():
+        release.upgrade({"image.tag": "next"})
+    with release.step("eviction of two primaries", 3, 1):
+        evict_two_primaries(release)
+    with release.step("a primary loses its volume", 3, 1):
+        name = release.primaries()[0]
+        release.kubectl("delete", "pvc", f"data-{name}", "--wait=false")
+        release.kubectl("delete", "pod", name)
+        release.upgrade({})
+    release.uninstall()
+
+
+def evict_two_primaries(release):
+    def evict(name):
+        body = f'{{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {{"name": "{name}"}}}}'
+        path = f"/api/v1/namespaces/{release.namespace}/pods/{name}/eviction"
+        return run("kubectl", "create", "--raw", path, "-f", "-", text=body)
+    first, second, _ = release.primaries()
+    wait_until("the budget allows an eviction", lambda: evict(first))
+    assert_fails("disruption budget", evict, second)
+    wait_until("the budget allows the next eviction", lambda: evict(second))
+
+
+def scaling(kubelet):
+    release = Release(kubelet, "scaling")
+    with release.step("install", 3, 1):
+        release.install(release.make_secrets(has_tls=False) | FAST | {"cluster.enabled": True})
+    for name in release.primaries():
+        assert release.ask(name, "FUNCTION", "LOAD", FUNCTION) == "library"
+    assert release.ask(release.primaries()[0], *"FT.CREATE items PREFIX 1 item: SCHEMA name TEXT".split()) == "OK"
+    with release.step("scale out to 5 shards", 5, 1):
+        release.upgrade({"cluster.shards": 5})
+    for name in release.primaries():
+        assert (release.ask(name, "FCALL", "answer", "0"), release.ask(name, "FT._LIST")) == (42, ["items"]), name
+    with release.step("a scale-in that cannot move its slots", 5, 1):
+        refuse_scale_in(release)
+    with release.step("scale in to 3 shards", 3, 1):
+        release.upgrade({"cluster.shards": 3, "cluster.timeoutSeconds": 240})
+    with release.step("scale out on old volumes, while pods roll", 4, 1), release.replacing_all_pods():
+        release.upgrade({"cluster.shards": 4, "image.tag": "next"})
+    with release.step("rollback to 3 shards", 3, 1), release.replacing_all_pods():
+        release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
+    with release.step("a second replica", 3, 2):
+        release.upgrade({"cluster.replicas": 2})
+    assert release.ask("cairn-0-2", "CLUSTER", "FAILOVER") == "OK"
+    wait_until("the last pod of a shard is its primary", lambda: "cairn-0-2" in release.primaries())
+    with release.step("one replica again, which removes a primary", 3, 1):
+        release.upgrade({"cluster.replicas": 1})
+    release.uninstall()
+
+
+def refuse_scale_in(release):
+    """If the remaining shards have no memory for the keys, the upgrade must fail and keep all pods."""
+    kept = [name for name in release.primaries() if name < "cairn-3"]
+    limit = release.ask(kept[0], "CONFIG", "GET", "maxmemory")[1]
+    for name in kept:
+        assert not isinstance(release.ask(name, "CONFIG", "SET", "maxmemory", "1"), ReplyError)
+    assert_fails("pre-upgrade hooks failed", release.upgrade, {"cluster.shards": 3, "cluster.timeoutSeconds": 3})
+    for name in kept:
+        assert release.ask(name, "CONFIG", "SET", "maxmemory", limit) == "OK"
+
+
+def tls(kubelet):
+    release = Release(kubelet, "tls")
+    values = {"cluster.enabled": True, "cluster.replicas": 2, "config": ["replica-acks 1"]}
+    with release.step("install, with replica-acks 1", 3, 2):
+        release.install(release.make_secrets(has_tls=True) | FAST | values)
+    check_access(release)
+    assert release.ask("cairn-0-0", "CONFIG", "GET", "port") == ["port", "0"]
+    with release.step("rolling upgrade", 3, 2), release.replacing_all_pods():
+        release.upgrade({"image.tag": "next"})
+    with release.step("scale out", 4, 2):
+        release.upgrade({"cluster.shards": 4})
+    with release.step("restart of all, with new addresses", 4, 2), release.replacing_all_pods():
+        release.kubectl("delete", "pods", "-l", SERVERS, "--wait=false")
+    with release.step("scale in", 3, 2):
+        release.upgrade({"cluster.shards": 3})
+    release.uninstall()
