@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use super::history;
 use super::routes::{self, READ_TIMEOUT};
 use super::visitor::HttpPeer;
 use crate::base::open_files;
@@ -53,6 +54,7 @@ pub fn start(acceptor: &Arc<Acceptor>, config: &Config) -> io::Result<Option<Str
         let listener = TcpListener::from_std(listener.into_std()?)?;
         handle.spawn(accept(listener, acceptor.clone(), connections.clone()));
     }
+    handle.spawn(history::record(acceptor.engine.clone()));
     Ok(Some(url))
 }
 

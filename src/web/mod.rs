@@ -2,13 +2,16 @@
 //!
 //! ```text
 //! `listener` --> `routes` --> `metrics`, `api` --> `visitor` --commands--> this server, other nodes
-//!                   |-------> the files in page/, `probes`
+//!                   |-------> `files` of page/, `probes`
 //! ```
-//! Only the probes and `metrics/limits.rs` read the engine. All other data comes from commands, which run with the address and the user of the
-//! visitor. So ACL rules, protected mode and `rename-command` apply without any code here. The server stores no sessions.
+//! Data comes from commands, which run with the address and the user of the visitor. So ACL rules, protected mode and
+//! `rename-command` apply without any code here. The server stores no sessions. Only the probes, `metrics/limits.rs`,
+//! `history` and the shards of `api/overview.rs` show data of the engine itself.
 
 mod api;
+mod files;
 pub mod headers;
+mod history;
 mod listener;
 pub mod metrics;
 mod probes;

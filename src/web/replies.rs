@@ -7,6 +7,9 @@ use crate::tool::cluster::client::Client;
 
 /// Number of latency buckets. The last one ends at about one second.
 pub(super) const BUCKET_COUNT: usize = 21;
+/// The latency of the page leaves out these commands, which monitoring and replication send.
+const BACKGROUND_COMMANDS: [&str; 9] =
+    ["auth", "client", "cluster", "config", "hotkeys", "info", "latency", "replconf", "slowlog"];
 
 /// Iterates over the names and values in a reply to INFO.
 pub(super) fn info_fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -20,6 +23,11 @@ pub(super) fn item<'t>(text: &'t str, separator: char, name: &str) -> &'t str {
 
 pub(super) fn entry_number(map: &OwnedFrame, name: &str) -> i64 {
     Client::entry(map, name).and_then(Client::integer).unwrap_or(0)
+}
+
+/// `command` is a full name, such as `client|list`.
+pub(super) fn is_background(command: &str) -> bool {
+    command.split('|').next().is_some_and(|name| BACKGROUND_COMMANDS.contains(&name))
 }
 
 pub(super) fn bucket_bounds_us() -> [u64; BUCKET_COUNT] {

@@ -15,38 +15,23 @@ use tokio::time::timeout;
 
 use super::response::{HttpError, Response, TEXT, respond};
 use super::visitor::{HttpPeer, Visitor};
-use super::{api, headers, metrics, probes};
+use super::{api, files, headers, metrics, probes};
 
 /// Time limit for reading the head of a request. The body has the same limit.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the work of one request. A move of slots can need minutes.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(300);
 const BODY_BYTES_MAX: usize = 16 * 1024;
+/// For the requests that can contain values. JSON needs up to six bytes for each byte of a value.
+const DATA_BODY_BYTES_MAX: usize = 1024 * 1024;
 /// A browser sends this header to another site only if that site allows it, which this server never does.
 const PAGE_HEADER: &str = "x-cairn-page";
 
 /// Limits the requests that run commands at the same time.
 static WORK_PERMITS: Semaphore = Semaphore::const_new(16);
-
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const STYLE: &str = "text/css; charset=utf-8";
-/// Path, type and content of each file of the page.
-const FILES: [(&str, &str, &str); 14] = [
-    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
-    ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
-    ("/page.css", STYLE, include_str!("page/page.css")),
-    ("/actions.js", SCRIPT, include_str!("page/actions.js")),
-    ("/api.js", SCRIPT, include_str!("page/api.js")),
-    ("/charts.js", SCRIPT, include_str!("page/charts.js")),
-    ("/details.js", SCRIPT, include_str!("page/details.js")),
-    ("/dom.js", SCRIPT, include_str!("page/dom.js")),
-    ("/format.js", SCRIPT, include_str!("page/format.js")),
-    ("/indexes.js", SCRIPT, include_str!("page/indexes.js")),
-    ("/line_chart.js", SCRIPT, include_str!("page/line_chart.js")),
-    ("/main.js", SCRIPT, include_str!("page/main.js")),
-    ("/shards.js", SCRIPT, include_str!("page/shards.js")),
-    ("/slots.js", SCRIPT, include_str!("page/slots.js")),
-];
+/// The same for the requests about keys and values. They can wait in blocking commands, so they must not use up
+/// [`WORK_PERMITS`], which the metrics need.
+static DATA_PERMITS: Semaphore = Semaphore::const_new(8);
 
 pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
@@ -74,8 +59,12 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
         if head.method != Method::POST || !head.headers.contains_key(PAGE_HEADER) {
             return forbidden("Only the page of this server may use this path.");
         }
-        let (handler, input) = (api::find(name).ok_or(unknown)?, read_json(body).await?);
-        let output = run(peer, head, move |visitor| Ok(handler(visitor, &input)?.to_string())).await?;
+        let (handler, bytes_max, permits) = match api::find_data(name) {
+            Some(handler) => (handler, DATA_BODY_BYTES_MAX, &DATA_PERMITS),
+            None => (api::find(name).ok_or(unknown)?, BODY_BYTES_MAX, &WORK_PERMITS),
+        };
+        let input = read_json(body, bytes_max).await?;
+        let output = run(peer, head, permits, move |visitor| Ok(handler(visitor, &input)?.to_string())).await?;
         return Ok(respond(StatusCode::OK, "application/json", output));
     }
     if head.method != Method::GET && head.method != Method::HEAD {
@@ -88,23 +77,23 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
             Some(reason) => return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
         },
         "/metrics" => {
-            let own = peer.clone();
-            let text = run(peer, head, move |visitor| Ok(metrics::scrape(&mut visitor.client, own.engine())?)).await?;
+            let scrape = |visitor: &mut Visitor| Ok(metrics::scrape(&mut visitor.client, &visitor.engine)?);
+            let text = run(peer, head, &WORK_PERMITS, scrape).await?;
             respond(StatusCode::OK, metrics::CONTENT_TYPE, text)
         }
         _ => {
-            let (_, content_type, content) = FILES.into_iter().find(|(known, ..)| *known == path).ok_or(unknown)?;
+            let (content_type, content) = files::find(path).ok_or(unknown)?;
             respond(StatusCode::OK, content_type, content)
         }
     })
 }
 
-async fn read_json(body: Incoming) -> Result<Value, HttpError> {
-    let too_large = HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {BODY_BYTES_MAX} bytes."));
-    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+async fn read_json(body: Incoming, bytes_max: usize) -> Result<Value, HttpError> {
+    let too_large = HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {bytes_max} bytes."));
+    if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large);
     }
-    match timeout(READ_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+    match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => serde_json::from_slice(&body.to_bytes())
             .map_err(|error| HttpError::bad_request(format!("The body is not JSON: {error}"))),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large),
@@ -117,6 +106,7 @@ async fn read_json(body: Incoming) -> Result<Value, HttpError> {
 async fn run(
     peer: Arc<HttpPeer>,
     head: &Parts,
+    permits: &'static Semaphore,
     work: impl FnOnce(&mut Visitor) -> Result<String, HttpError> + Send + 'static,
 ) -> Result<String, HttpError> {
     let invalid = || HttpError::new(StatusCode::UNAUTHORIZED, "Use basic authentication, with UTF-8.");
@@ -124,8 +114,7 @@ async fn run(
         head.headers.get(AUTHORIZATION).map(|header| headers::parse_login(header.as_bytes()).ok_or_else(invalid));
     let login = login.transpose()?;
     let busy = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running.");
-    let (permit, is_working) =
-        (timeout(READ_TIMEOUT, WORK_PERMITS.acquire()).await.map_err(busy)?, peer.is_working.clone());
+    let (permit, is_working) = (timeout(READ_TIMEOUT, permits.acquire()).await.map_err(busy)?, peer.is_working.clone());
     is_working.store(true, Ordering::Relaxed);
     let job = tokio::task::spawn_blocking(move || {
         let _permit = permit;

@@ -39,6 +39,8 @@ pub(super) struct Visitor {
     pub client: Client,
     /// For its connections to other nodes.
     pub credentials: Credentials,
+    /// Show its data only after the visitor has run a command that shows such data.
+    pub engine: Arc<Engine>,
 }
 
 impl HttpPeer {
@@ -80,6 +82,7 @@ impl HttpPeer {
         let (address, peer) = (format!("{}:{port}", self.local.ip()), Peer::Tcp { peer: self.peer, local: self.local });
         let (is_local, failed) = (peer.is_local(), |error: io::Error| ToolError::connection(&address, &error));
         let stream = self.acceptor.connect_for(peer, transport, user).map_err(failed)?;
+        let stream = stream.map_err(|text| ToolError::Reply { address: address.clone(), text })?;
         let mut client = Client::in_process(&address, stream).map_err(failed)?;
         if let Some((user, password)) = &login {
             client.run(&["AUTH", user, password])?;
@@ -87,6 +90,7 @@ impl HttpPeer {
         // Other nodes see the certificate of this server, which may name a user with more rights. AUTH replaces that user.
         let shows_certificate = matches!(self.encryption, Encryption::WithCertificate(_));
         let login = login.or(shows_certificate.then(|| (user_name, String::new())));
-        Ok(Visitor { client, credentials: Credentials::of_client(login, connector.map_err(failed)?, is_local) })
+        let credentials = Credentials::of_client(login, connector.map_err(failed)?, is_local);
+        Ok(Visitor { client, credentials, engine: self.acceptor.engine.clone() })
     }
 }

@@ -237,6 +237,16 @@ impl Client {
         written.map_err(|error| ToolError::connection(&self.address, &error))
     }
 
+    /// Reads some bytes of the replies to [`Client::send`], for a caller that decodes them itself. Waits for at most
+    /// `timeout`, which must not be zero. Afterwards, use only these two methods.
+    pub fn read_bytes(&mut self, into: &mut [u8], timeout: Duration) -> io::Result<usize> {
+        match &self.link {
+            Link::Network(stream, _) => stream.socket.set_read_timeout(Some(timeout))?,
+            Link::InProcess(stream) => stream.set_read_timeout(Some(timeout))?,
+        }
+        self.link.read(into)
+    }
+
     /// Returns the replies to all commands of [`Client::send`], also the error replies.
     pub fn read_replies(&mut self) -> Result<Vec<OwnedFrame>, ToolError> {
         (0..self.unanswered_count).map(|_| self.read_frame()).collect()

@@ -4,6 +4,7 @@
 //! connects only to members of its cluster.
 
 mod cluster;
+mod data;
 mod node;
 mod overview;
 
@@ -13,8 +14,20 @@ use super::response::HttpError;
 use super::visitor::Visitor;
 
 type Output = Result<Value, HttpError>;
+type Handler = fn(&mut Visitor, &Value) -> Output;
 
-pub(super) fn find(name: &str) -> Option<fn(&mut Visitor, &Value) -> Output> {
+/// Finds a request about keys and values.
+pub(super) fn find_data(name: &str) -> Option<Handler> {
+    Some(match name {
+        "keys" => data::scan,
+        "run" => data::run,
+        "command-docs" => data::command_docs,
+        _ => return None,
+    })
+}
+
+/// Finds a request about the state of the nodes.
+pub(super) fn find(name: &str) -> Option<Handler> {
     Some(match name {
         "overview" => overview::overview,
         "check" => cluster::check,

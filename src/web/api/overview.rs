@@ -1,27 +1,31 @@
 //! The current figures of all nodes. The page asks for them every few seconds, and computes the rates.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Map, Value, json};
 
 use super::Output;
+use crate::engine::Engine;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::cluster::write_error::WriteError;
 use crate::tool::error::ToolError;
-use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, move_outcome};
+use crate::web::history;
+use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, is_background, move_outcome};
 use crate::web::visitor::Visitor;
 
 /// Time limit for the reply of a node. It is short, because the page waits for all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
-const SHOWN_FIELDS: [&str; 16] = [
+const SHOWN_FIELDS: [&str; 18] = [
     "aof_enabled",
     "cairn_commit",
     "cairn_version",
     "connected_clients",
     "db",
+    "evicted_keys",
     "keyspace_",
     "loading",
     "log_",
@@ -32,20 +36,24 @@ const SHOWN_FIELDS: [&str; 16] = [
     "server_time_usec",
     "slave",
     "total_commands_processed",
+    "total_error_replies",
     "write_error",
 ];
-/// The latency leaves out these commands, which monitoring and replication send.
-const BACKGROUND_COMMANDS: [&str; 9] =
-    ["auth", "client", "cluster", "config", "hotkeys", "info", "latency", "replconf", "slowlog"];
 
-pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
+pub(super) fn overview(visitor: &mut Visitor, input: &Value) -> Output {
     let nodes = view::read_if_cluster(&mut visitor.client)?;
-    let own = read_figures(&mut visitor.client, nodes.is_some())?;
+    let mut own = read_figures(&mut visitor.client, nodes.is_some())?;
+    if input["history"] == true {
+        own["history"] = history::read();
+    }
     let (state, nodes) = match nodes {
         None => {
             let role = if own["info"]["role"] == "slave" { "replica" } else { "primary" };
             let address = visitor.client.address();
-            ("standalone", vec![json!({ "id": "", "address": address, "role": role, "slots": [], "figures": own })])
+            (
+                "standalone",
+                vec![json!({ "id": "", "shard": "", "address": address, "role": role, "slots": [], "figures": own })],
+            )
         }
         Some(nodes) => {
             let credentials = &visitor.credentials;
@@ -54,7 +62,9 @@ pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
                 (_, true) => Err(format!("{} does not answer the other nodes", node.address).into()),
                 _ => read_figures(&mut Client::connect_within(&node.address, credentials, NODE_TIMEOUT)?, true),
             };
-            let nodes = in_parallel(&nodes, |node| describe(node, read(node)));
+            let shards = shard_primaries(&visitor.engine);
+            let nodes =
+                in_parallel(&nodes, |node| describe(node, shards.get(&node.id).unwrap_or(&node.id), read(node)));
             (if view::is_cluster_up(&mut visitor.client)? { "ok" } else { "fail" }, nodes)
         }
     };
@@ -64,12 +74,25 @@ pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
     Ok(overview)
 }
 
-fn describe(node: &NodeView, figures: Result<Value, ToolError>) -> Value {
+/// Returns the id of the current primary for each node. CLUSTER NODES does not show the shard of a replaced primary.
+fn shard_primaries(engine: &Engine) -> BTreeMap<String, String> {
+    let mut primaries = BTreeMap::new();
+    engine.cluster.read(|state| {
+        let id = |key| state.node(key).id.as_str().to_owned();
+        for members in state.shards() {
+            primaries.extend(members.iter().map(|member| (id(*member), id(members[0]))));
+        }
+    });
+    primaries
+}
+
+fn describe(node: &NodeView, shard: &str, figures: Result<Value, ToolError>) -> Value {
     let mut described = json!({
         "id": node.id,
         "address": node.address,
         "role": node.role(figures.is_ok()),
         "primary": node.primary,
+        "shard": shard,
         "slots": node.ranges,
     });
     match figures {
@@ -102,8 +125,6 @@ fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, ToolErro
 /// Returns the number of calls up to each bound, and then the number of all calls.
 fn latency_counts(reply: &OwnedFrame) -> Vec<i64> {
     let mut sums = vec![0; BUCKET_COUNT + 1];
-    let is_background =
-        |command: &str| command.split('|').next().is_some_and(|name| BACKGROUND_COMMANDS.contains(&name));
     for histogram in replies::histograms(reply).filter(|histogram| !is_background(histogram.command)) {
         sums.iter_mut()
             .zip(histogram.counts.into_iter().chain([histogram.calls]))

@@ -1,8 +1,9 @@
 // The details of one node. Only the state of the log updates by itself, because the other topics are work for the node.
 
 import { reasonOf, request, sleep } from "./api.js";
-import { button, byId, choice, element, inputById, table, update } from "./dom.js";
+import { button, byId, choice, element, factList, inputById, table, update } from "./dom.js";
 import { bytes, counted, duration, exact } from "./format.js";
+import { versionOf } from "./shards.js";
 
 const LARGE_KEYS_MAX = 20;
 const SCAN_PAUSE_MS = 200;
@@ -27,7 +28,8 @@ function writeState({ write_error, log_stop_reason, log_write_delay_ms }) {
 }
 
 /** @param {Member} node */
-function logState({ figures, error }) {
+function logState(node) {
+  const { figures, error } = node;
   if (!figures) return element("p.bad", error ?? "");
   const { info } = figures;
   if (!info.cairn_version) return note("This node does not run Cairn.");
@@ -40,11 +42,11 @@ function logState({ figures, error }) {
     "Damaged slots": info.log_refused_slots,
   };
   const withoutLog = { Log: "off: a crash loses the changes since the last snapshot" };
-  const facts = { Writes: writeState(info), ...(info.aof_enabled === "1" ? logFacts : withoutLog) };
-  return element(
-    "dl",
-    ...Object.entries(facts).map(([name, text]) => element("div", element("dt", name), element("dd", text))),
-  );
+  return factList({
+    Writes: writeState(info),
+    ...(info.aof_enabled === "1" ? logFacts : withoutLog),
+    Version: versionOf(node),
+  });
 }
 
 /** @type {Reader} */

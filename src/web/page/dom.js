@@ -42,6 +42,13 @@ export function table(heads, rows) {
   return element("table", row("th", heads), ...rows.map((cells) => row("td", cells)));
 }
 
+/** @param {Record<string, string>} facts */
+export const factList = (facts) =>
+  element(
+    "dl",
+    ...Object.entries(facts).map(([name, text]) => element("div", element("dt", name), element("dd", text))),
+  );
+
 /**
  * Like `replaceChildren`, but keeps the nodes that have not changed. So the focus and the selection survive.
  * @param {Node} parent

@@ -2,13 +2,17 @@
 
 import { planFailover } from "./actions.js";
 import { LoginNeeded, reasonOf, request, setLogin, sleep } from "./api.js";
-import { interruptCharts, showCharts } from "./charts.js";
+import { interruptCharts, needsHistory, showCharts } from "./charts.js";
+import { showConsoleNodes } from "./console/console.js";
 import { inspect, showDetails } from "./details.js";
 import { byId, element, inputById, update } from "./dom.js";
 import { counted, sum } from "./format.js";
 import { showIndexes } from "./indexes.js";
-import { faultOf, groupShards, showShards } from "./shards.js";
+import { listProblems } from "./problems.js";
+import "./query.js";
+import { faultOf, groupShards, showShards, versionOf } from "./shards.js";
 import { showSlots } from "./slots.js";
+import { onOpen, openView } from "./views.js";
 
 const PERIOD_MS_MIN = 2000;
 /** The server connects to each node, so a larger cluster is read less often. */
@@ -37,13 +41,7 @@ function show() {
   if (!overview) return;
   const { state, address, nodes } = overview;
   const [shards, isCluster] = [groupShards(nodes), state !== "standalone"];
-  const silent = nodes.filter((node) => node.error);
-  const unreached = {
-    what: `${address} cannot reach ${silent.map((node) => node.address).join(", ")}.`,
-    remedy: `The figures leave these nodes out. ${silent[0]?.error}`,
-  };
-  const found = isCluster ? findings : nodes.flatMap((node) => node.figures?.writeProblem ?? []);
-  const problems = silent.length ? [unreached, ...found] : found;
+  const problems = listProblems(overview, findings);
   if (state === "fail") showState("bad", "Cluster down");
   else if (problems.length || nodes.some(faultOf)) showState("warn", "Needs attention");
   else showState("good", "Healthy");
@@ -52,17 +50,19 @@ function show() {
     byId("summary"),
     isCluster ? `${counted(nodes.length, "node")} · ${keys} · seen from ${address}` : `${address} · ${keys}`,
   );
+  update(byId("version"), [...new Set(nodes.flatMap((node) => versionOf(node) || []))].join(", "));
   update(
     byId("problem-list"),
     ...problems.map(({ what, remedy }) => element("li", what, element("div.muted", element("code", remedy)))),
   );
   update(byId("shards-title"), isCluster ? "Shards" : "Server");
-  [byId("problems").hidden, byId("main").hidden] = [!problems.length, false];
+  [byId("problems").hidden, byId("figures").hidden] = [!problems.length, false];
   document.body.classList.toggle("standalone", !isCluster);
   showShards(shards, isCluster, { inspect, failOver: planFailover });
-  if (isCluster) showSlots(shards);
+  if (isCluster && !byId("overview-view").hidden) showSlots(shards);
   showIndexes(shards.map(({ primary }) => primary));
   showDetails(nodes);
+  showConsoleNodes(isCluster ? nodes : []);
 }
 
 /** @param {Overview} current */
@@ -81,7 +81,7 @@ async function checkIfDue({ state, nodes }) {
 async function refresh() {
   let reason = "";
   try {
-    overview = await request("overview", {});
+    overview = await request("overview", { history: needsHistory() });
     overview.nodes.sort((one, other) => one.address.localeCompare(other.address, "en", { numeric: true }));
     needsLogin = false;
     showCharts(overview);
@@ -92,9 +92,9 @@ async function refresh() {
     showState("bad", needsLogin ? "Not logged in" : "No data");
     if (needsLogin && !login.open) login.showModal();
   }
-  update(byId("error"), reason, overview && reason ? " The figures below are old." : "");
+  update(byId("error"), reason, overview && reason ? " The figures of the overview are old." : "");
   byId("error").hidden = !reason || needsLogin;
-  byId("main").classList.toggle("stale", Boolean(reason));
+  byId("figures").classList.toggle("stale", Boolean(reason));
   return reason;
 }
 
@@ -108,10 +108,14 @@ byId("login-form").onsubmit = async (event) => {
   [inputById("password").value, lastCheck.dueMs] = ["", 0];
   const reason = await refresh();
   update(byId("login-error"), reason);
-  if (reason) return;
+  if (needsLogin) return;
   login.close();
+  openView();
   Object.assign(byId("log-in"), { textContent: `Log out ${user}`, onclick: () => location.reload() });
 };
+
+onOpen("overview", show);
+openView();
 
 for (;;) {
   if (!document.hidden && !needsLogin && !(await refresh()) && overview) await checkIfDue(overview);

@@ -3,7 +3,7 @@
 import { button, byId, coloured, element, inputById, update } from "./dom.js";
 import { bytes, counted, sum } from "./format.js";
 
-/** @typedef {{ primary: Member, replicas: Member[], colour: string }} Shard */
+/** `replicas` also has the primaries that a replica has replaced. @typedef {{ primary: Member, replicas: Member[], colour: string }} Shard */
 /** @typedef {{ inspect: (node: Member) => void, failOver: (replica: Member, primary: Member) => void }} Handlers */
 
 const COLOURS = ["#3d8fb8", "#e0a04b", "#58ab8c", "#9a7fd1", "#d67f9f", "#8fa84a", "#5d74c9", "#b98a68", "#52b9c7"];
@@ -18,10 +18,13 @@ export const slotCount = (node) => sum(node.slots.map(([first, last]) => last - 
 
 /** @param {Member[]} nodes @returns {Shard[]} */
 export function groupShards(nodes) {
-  const heads = nodes.filter((node) => !nodes.some((other) => other.id === node.primary && !other.primary));
+  const shardIds = new Map(nodes.map((node) => [node.id, node.shard]));
+  /** @param {Member} node */
+  const isInOtherShard = ({ id, shard }) => shard !== id && shardIds.get(shard) === shard;
+  const heads = nodes.filter((node) => !isInOtherShard(node));
   heads.sort((one, other) => (one.slots[0]?.[0] ?? 1e6) - (other.slots[0]?.[0] ?? 1e6));
   return heads.map((primary) => {
-    const replicas = nodes.filter((node) => node.primary === primary.id && !primary.primary);
+    const replicas = nodes.filter((node) => node !== primary && node.shard === primary.id && isInOtherShard(node));
     const colour = colours.get(primary.id) ?? COLOURS[colourCount++ % COLOURS.length];
     for (const { id } of [primary, ...replicas]) colours.set(id, colour);
     return { primary, replicas, colour };
@@ -32,6 +35,12 @@ export function groupShards(nodes) {
 export function lagText(replica, primary) {
   const [written, applied] = [primary, replica].map((node) => Number(node.figures?.info.master_repl_offset));
   return Number.isNaN(written - applied) ? "unknown" : bytes(Math.max(written - applied, 0));
+}
+
+/** Returns an empty text if the node is silent, or does not run Cairn. @param {Member} node */
+export function versionOf({ figures }) {
+  const { cairn_version = "", cairn_commit = "unknown" } = figures?.info ?? {};
+  return cairn_commit !== "unknown" ? `${cairn_version} (${cairn_commit})` : cairn_version;
 }
 
 /** Returns what is wrong with a node, or an empty text. @param {Member} node */
@@ -48,11 +57,12 @@ export function faultOf({ role, figures }) {
 /** @param {Member} node @param {Member} primary @param {Handlers} handlers */
 function memberRow(node, primary, { inspect, failOver }) {
   const [fault, info] = [faultOf(node), node.figures?.info];
-  const facts = [node.primary || node.role === "replica" ? "Replica" : "Primary"];
+  const isReplica = Boolean(node.primary) || node.role === "replica";
+  const facts = [isReplica ? "Replica" : node === primary ? "Primary" : "Replaced primary"];
   if (info && node !== primary) facts.push(`lag ${lagText(node, primary)}`);
   else if (info) facts.push(bytes(Number(info.used_memory)), counted(Number(info.connected_clients), "client"));
   const actions =
-    node !== primary && !fault ? [button("button.link", "Fail over…", () => failOver(node, primary))] : [];
+    node !== primary && isReplica && !fault ? [button("button.link", "Fail over…", () => failOver(node, primary))] : [];
   for (const action of actions) action.ariaLabel = `Fail over to ${node.address}`;
   return element(
     "div.member",

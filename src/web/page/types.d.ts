@@ -13,9 +13,24 @@ interface Figures {
   keys: number;
   /** The number of calls up to each of `boundsUs`, and then the number of all calls. */
   latency: number[];
+  /** Earlier samples, oldest first, if the request asks for them. */
+  history?: Sample[];
   moves: Move[];
   /** Null if the node accepts writes, or refuses them only because it is a replica. */
   writeProblem: (Problem & { code: string }) | null;
+}
+
+/** The counters of a node at one moment, with its memory and its `maxmemory`. */
+interface Sample {
+  timeMs: number;
+  commands: number;
+  hits: number;
+  misses: number;
+  errors: number;
+  evictions: number;
+  memory: number;
+  limit: number;
+  latency: number[];
 }
 
 /** A node has either `figures` or an `error`. */
@@ -24,6 +39,8 @@ interface Member {
   address: string;
   role: "primary" | "replica" | "silent" | "failed" | "joining";
   primary?: string | null;
+  /** The id of the current primary of its shard. */
+  shard: string;
   slots: [number, number][];
   figures?: Figures;
   error?: string;
@@ -47,8 +64,46 @@ interface Plan {
   oversized: number[];
 }
 
+/** A part of a command. A string is a byte string: see bytes.js. */
+type Word = string | number;
+
+/** A reply that is no whole text and no array. It has one of these fields, or `start` with `length`. */
+interface ReplyParts {
+  status?: string;
+  error?: string;
+  integer?: string;
+  /** The first bytes of a text that is cut, and the number of all its bytes. */
+  start?: string;
+  length?: number;
+  /** The last element of an array that is cut has the number of the missing elements. */
+  omitted?: number;
+}
+
+type Reply = null | string | ReplyParts | Reply[];
+
+/** Why the server has stopped reading the replies. */
+type Stop = "size" | "time" | "closed" | "invalid";
+
+interface RunOutput {
+  address: string;
+  replies: Reply[];
+  stop: Stop | null;
+}
+
+interface FoundKey {
+  name: Reply;
+  /** The replies to TYPE, PTTL and MEMORY USAGE. */
+  facts: Reply[];
+}
+
 interface Requests {
-  overview: [object, Overview];
+  overview: [{ history?: boolean }, Overview];
+  run: [{ node: string; db: string; commands: string[][] }, RunOutput];
+  "command-docs": [object, RunOutput];
+  keys: [
+    { db: string; pattern: string; type: string; cursors: Record<string, string> | null },
+    { keys: FoundKey[]; cursors: Record<string, string>; visited: number; errors: string[] },
+  ];
   check: [object, { problems: Problem[] }];
   slots: [{ by: string }, { sizes: (number | null)[]; errors: string[] }];
   plan: [{ by: string }, Plan];

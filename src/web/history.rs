@@ -1,0 +1,83 @@
+//! The counters of this server in the last five minutes, so that the charts have a past when the page opens.
+//!
+//! A task of the web thread adds the samples, and requests read them. A mutex protects the list.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::replies::{BUCKET_COUNT, is_background};
+use crate::base::{clock, memory};
+use crate::engine::Engine;
+use crate::execution::registry;
+use crate::metrics::histogram::MergedHistogram;
+
+const PERIOD: Duration = Duration::from_secs(5);
+const SAMPLES_MAX: usize = 61;
+
+/// The oldest sample is first. Each one has the type `Sample` of `page/types.d.ts`.
+static SAMPLES: Mutex<VecDeque<Value>> = Mutex::new(VecDeque::new());
+
+/// Adds samples until the process ends.
+pub(super) async fn record(engine: Arc<Engine>) {
+    loop {
+        add(&mut SAMPLES.lock(), sample(&engine));
+        tokio::time::sleep(PERIOD).await;
+    }
+}
+
+/// Returns the samples. They have figures of INFO, so the caller must check that the visitor may run INFO.
+pub(super) fn read() -> Value {
+    SAMPLES.lock().iter().cloned().collect()
+}
+
+fn add(samples: &mut VecDeque<Value>, sample: Value) {
+    if samples.len() == SAMPLES_MAX {
+        samples.pop_front();
+    }
+    samples.push_back(sample);
+}
+
+fn sample(engine: &Engine) -> Value {
+    let statistics = &engine.statistics;
+    json!({
+        "timeMs": clock::unix_ms(),
+        "commands": statistics.worker_total(|stats| stats.commands_processed.get()),
+        "hits": statistics.worker_total(|stats| stats.keyspace_hits.get()),
+        "misses": statistics.worker_total(|stats| stats.keyspace_misses.get()),
+        "errors": statistics.totals.total_error_replies.get(),
+        "evictions": statistics.totals.evicted_keys.get(),
+        "memory": memory::used_bytes(),
+        "limit": engine.config.load().maxmemory,
+        "latency": latency_counts(engine),
+    })
+}
+
+/// Returns the number of calls up to each bound, and then the number of all calls.
+fn latency_counts(engine: &Engine) -> Vec<u64> {
+    let commands = registry::all().iter().filter(|command| !is_background(&command.full_name));
+    let workers = &engine.statistics.workers;
+    let merged = MergedHistogram::merge(
+        commands
+            .flat_map(|command| workers.iter().filter_map(|worker| worker.commands[command.id.index()].histogram())),
+    );
+    let counts = merged.cumulative_counts_us();
+    let up_to =
+        |power: usize| counts.iter().rfind(|(limit_us, _)| *limit_us <= 1u64 << power).map_or(0, |(_, count)| *count);
+    (0..BUCKET_COUNT).map(up_to).chain([merged.total()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_samples_stay() {
+        let mut samples = VecDeque::new();
+        (0..100).for_each(|number| add(&mut samples, number.into()));
+        assert!(samples.into_iter().eq((100 - SAMPLES_MAX..100).map(Value::from)));
+    }
+}
