@@ -1,6 +1,7 @@
 // Measures the first view of the page, and the CPU time that an open page costs the nodes of a local cluster.
+// With KEYS, it writes this number of keys, and measures the first page of the key browser instead.
 //
-//   tests/isolated node tests/page/measure.mjs DIRECTORY_OF_THE_PROGRAMS SHARDS
+//   tests/isolated node tests/page/measure.mjs DIRECTORY_OF_THE_PROGRAMS SHARDS [KEYS]
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -25,12 +26,12 @@ async function cpuPercents(ids) {
   return ids.map((id, at) => (ticks(id) - before[at]) / SECONDS);
 }
 
-const browser = await chromium.launch({ executablePath: run("sh", "-c", "command -v chromium") });
-try {
-  const [url] = /http:\S+/.exec(run(tool, "cluster", "up", "--primaries", process.argv[3]));
+const median = (times) => times.sort((one, next) => one - next)[times.length >> 1].toFixed();
+
+async function measureOverview(page, url) {
   const ids = ["7001", "7002"].map((port) => /process_id:(\d+)/.exec(run("redis-cli", "-p", port, "INFO"))[1]);
   await sleep(10_000);
-  const [idle, page, times] = [await cpuPercents(ids), await browser.newPage(), []];
+  const [idle, times] = [await cpuPercents(ids), []];
   for (let round = 0; round < 5; round++) {
     await page.goto(url);
     times.push(
@@ -41,8 +42,63 @@ try {
   // The measured time includes one load of the page, with its check of the cluster.
   const [open] = await Promise.all([cpuPercents(ids), page.reload()]);
   const [serving, other] = open.map((percent, at) => (percent - idle[at]).toFixed(2));
-  console.log(`first view: ${times.sort((one, next) => one - next)[2].toFixed()} ms`);
+  console.log(`first view: ${median(times)} ms`);
   console.log(`more CPU: ${serving} % on the node of the page, ${other} % on another node`);
+}
+
+/** Writes `count` keys. Each primary tries all of them, and accepts those of its own slots. */
+function fill(count) {
+  const script = `#!lua flags=allow-cross-slot-keys
+    for i = tonumber(ARGV[1]), tonumber(ARGV[2]) do redis.pcall('SET', 'user:' .. i, 'value ' .. i) end`;
+  const primaries = JSON.parse(run(tool, "cluster", "status", "--json")).nodes.filter((node) => node.slots.length);
+  for (let first = 1; first <= count; first += 100_000) {
+    for (const port of primaries.map((node) => node.address.split(":")[1])) {
+      run("redis-cli", "-p", port, "EVAL", script, "0", String(first), String(Math.min(first + 99_999, count)));
+    }
+  }
+}
+
+async function measureKeys(page, url, count) {
+  fill(count);
+  // The nodes first write their checkpoints.
+  await sleep(20_000);
+  /** Returns the time of the page's clock at which the list is full or complete. */
+  const shownMs = async () =>
+    (
+      await page.waitForFunction(
+        () => /^(Keys|No key)/.test(document.querySelector("#key-status").textContent) && performance.now(),
+        null,
+        { timeout: 120_000 },
+      )
+    ).jsonValue();
+  const times = [];
+  for (let round = 0; round < 5; round++) {
+    await page.goto("about:blank");
+    await page.goto(`${url}#keys`);
+    times.push(await shownMs());
+  }
+  console.log(await page.locator("#summary", { hasText: "keys" }).textContent());
+  console.log(`from the address to the first page of keys: ${median(times)} ms`);
+  for (const pattern of ["*", "user:*77", "user:77", "missing:*"]) {
+    await page.getByLabel("Pattern").fill(pattern);
+    const searches = [];
+    for (let round = 0; round < 3; round++) {
+      const startMs = await page.evaluate(() => {
+        const nowMs = performance.now();
+        document.querySelector("#key-form").requestSubmit();
+        return nowMs;
+      });
+      searches.push((await shownMs()) - startMs);
+    }
+    console.log(`search for ${pattern}: ${median(searches)} ms (${await page.locator("#key-status").textContent()})`);
+  }
+}
+
+const browser = await chromium.launch({ executablePath: run("sh", "-c", "command -v chromium") });
+try {
+  const [url] = /http:\S+/.exec(run(tool, "cluster", "up", "--primaries", process.argv[3]));
+  const page = await browser.newPage();
+  await (process.argv[4] ? measureKeys(page, url, Number(process.argv[4])) : measureOverview(page, url));
   await page.screenshot({ path: fileURLToPath(new URL(".work/measured.png", import.meta.url)), fullPage: true });
 } finally {
   await browser.close();
