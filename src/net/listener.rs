@@ -345,17 +345,23 @@ impl Acceptor {
     }
 
     /// Opens a connection within this process, for a client of `metrics-port`. The server treats it like a connection
-    /// from `peer`. If the server refuses it, the error has the text of the error reply.
-    pub fn connect_for(&self, peer: Peer, transport: Transport, user: Option<SharedUser>) -> io::Result<UnixStream> {
+    /// from `peer`. If the server refuses it, the inner error is the text of the error reply.
+    pub fn connect_for(
+        &self,
+        peer: Peer,
+        transport: Transport,
+        user: Option<SharedUser>,
+    ) -> io::Result<Result<UnixStream, String>> {
         let (client_end, server_end) = UnixStream::pair()?;
         server_end.set_nonblocking(true)?;
-        self.check_client(server_end.as_raw_fd(), &peer)
-            .map_err(|reply| io::Error::other(String::from_utf8_lossy(reply[1..].trim_ascii_end())))?;
+        if let Err(reply) = self.check_client(server_end.as_raw_fd(), &peer) {
+            return Ok(Err(String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned()));
+        }
         let socket = AcceptedSocket::Unix(server_end);
         let handle = self.new_client_handle(&socket, peer);
         handle.set_flag(flag::TLS, transport == Transport::Tls);
         self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
-        Ok(client_end)
+        Ok(Ok(client_end))
     }
 
     /// Returns the first enabled user with one of the names in a certificate.
