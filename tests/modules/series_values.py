@@ -191,7 +191,8 @@ def rule(random, client, aggregator):
 
 def returning(random, client):
     """Deletes the newest samples of a source, so that expired ones return. They fit into one chunk of Redis."""
-    yield from (f"CREATE s RETENTION {random.choice([15, 50])} DUPLICATE_POLICY SUM", "CREATE d")
+    yield f"CREATE s RETENTION {random.choice([15, 50])} DUPLICATE_POLICY SUM"
+    yield f"CREATE d RETENTION {random.choice([0, 100])}"
     yield from (f"CREATERULE s d AGGREGATION {random.choice([*REDUCERS[:-2], 'first', 'last'])} 10", "ADD s 1 1")
     for _ in range(30):
         last = newest(client)
@@ -202,7 +203,10 @@ def returning(random, client):
                 f"DEL s {max(2, last - random.randrange(6))} 99999",
             ]
         )
-        yield from ("RANGE s 0 99999", "RANGE d 0 99999", "GET d LATEST")
+        yield from ("RANGE s 0 99999", "GET d LATEST")
+        # After a late sample, Redis can count the retention of the destination from an earlier sample.
+        if words_of(client.raw("TS.GET", "d"))[:1] == words_of(client.raw("TS.REVRANGE", "d", "-", "+"))[:1]:
+            yield "RANGE d 0 99999"
 
 
 def groups(random, _):

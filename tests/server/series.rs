@@ -336,6 +336,8 @@ fn stored_series_are_read() {
         TS.QUERYINDEX room=hall                       => ["raw"]
         TS.ADD raw 3000 0
         TS.RANGE highs - +                            => [[:0 +499.5] [:1000 +999.5] [:2000 +250]]
+        TS.ALTER short RETENTION 0
+        TS.RANGE short - +                            => [[:1 +1] [:2 +2] [:99 +4]]
     "#;
     check_fixtures("series", conversation);
 }

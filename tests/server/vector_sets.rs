@@ -83,6 +83,7 @@ fn stored_sets_are_read() {
         VSIM bits VALUES 3 1 -2 3 WITHSCORES  => ["a" "1" "b" "0"]
     "#;
     let (server, _directory) = check_fixtures("vector-sets", conversation);
+    assert_eq!(server.client().run("VINFO small").field("hnsw-max-node-uid").integer(), 4);
     assert_eq!(graph(&mut server.client(), "large")[4].1[0], BTreeSet::from(["e3".into(), "e5".into()]));
 }
 

@@ -169,10 +169,10 @@ impl Series {
     }
 
     /// Applies the edit of a rule to its destination. It uses no rule, no IGNORE and no duplicate policy.
-    /// It drops a sample that is older than the retention. It fails only if a timestamp is too high.
+    /// It adds no sample that is older than the retention. It fails only if a timestamp is too high.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Error> {
         match edit {
-            Edit::Upsert(sample) if sample.timestamp < self.samples.floor() => {}
+            Edit::Upsert(sample) if sample.timestamp < self.samples.floor() => self.samples.replace_expired(*sample),
             Edit::Upsert(sample) => {
                 check(sample.timestamp <= TIMESTAMP_MAX)?;
                 self.samples.upsert(*sample, |_| Ok(sample.value))?;
@@ -189,6 +189,7 @@ impl Series {
 
     pub fn set_source(&mut self, key: Option<&[u8]>) {
         self.source = key.map(Arc::from);
+        self.expire();
     }
 
     pub fn rules(&self) -> &[Rule] {
@@ -242,6 +243,6 @@ impl Series {
     }
 
     pub(crate) fn expire(&mut self) {
-        self.samples.expire(self.settings.retention_ms, !self.rules.is_empty());
+        self.samples.expire(self.settings.retention_ms, !self.rules.is_empty() || self.source.is_some());
     }
 }

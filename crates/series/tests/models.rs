@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{
     Added, Aggregation, Aggregator, BUCKETS_MAX, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction,
-    DuplicatePolicy, Encoding, Error, Filter, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
+    DuplicatePolicy, Edit, Encoding, Error, Filter, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
     TIMESTAMP_MAX,
 };
 use support::{Stored, bits_of, fields_of, load, parts_of, rebuild};
@@ -230,28 +230,33 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
 #[test]
 fn the_newest_expired_samples_of_a_source_return_in_each_stored_form() {
     let mut random = Random::new();
-    for retention_ms in [20, 700, 9000] {
+    for retention_ms in [20, 300, 9000] {
         let mut series = Series::new(Settings { retention_ms, ..Settings::default() }).unwrap();
         series.add_rule(b"sums", Aggregator::Sum, Buckets::new(1, 0).unwrap()).unwrap();
-        let mut model = BTreeMap::<u64, u64>::new();
+        let (mut original, mut model) = (series.clone(), BTreeMap::<u64, u64>::new());
         let floor_of = |model: &BTreeMap<u64, u64>| model.keys().last().map_or(0, |it| it.saturating_sub(retention_ms));
         for step in 1..=9000 {
             let (newest, floor) = (model.keys().last().copied().unwrap_or(0), floor_of(&model));
             let visible = floor + random.below(newest - floor + 1);
             let action = random.below(400);
             if action == 0 {
+                // The model keeps the samples that return if the retention ends.
+                let kept = all_bits(&without_retention(&series));
+                assert!(kept.len() >= model.len().min(500 + model.range(floor..).count()));
+                model = model.split_off(&kept.first().map_or(0, |oldest| oldest.0));
+                assert_eq!(kept, Vec::from_iter(model.clone()));
                 assert_eq!(series.delete(visible, newest).unwrap().sample_count, model.split_off(&visible).len());
+                _ = original.delete(visible, newest).unwrap();
             } else {
                 let timestamp = if action < 9 { visible } else { newest + 1 + u64::from(action == 9) * 10_000 };
-                add(&mut series, timestamp, step as f64);
-                model.insert(timestamp, (step as f64).to_bits());
+                let value = random.value(retention_ms / 100);
+                assert_eq!(add(&mut series, timestamp, value).len(), add(&mut original, timestamp, value).len());
+                model.insert(timestamp, value.to_bits());
             }
             let floor = floor_of(&model);
-            if let Some((&oldest_kept, _)) = model.range(..floor).nth_back(1023) {
-                model = model.split_off(&oldest_kept);
-            }
             if action == 0 || step % 300 == 0 {
-                assert!(all_bits(&series).into_iter().eq(model.range(floor..).map(|it| (*it.0, *it.1))));
+                assert_eq!(all_bits(&series), Vec::from_iter(model.range(floor..).map(|it| (*it.0, *it.1))));
+                assert_eq!(fields_of(&series, b"key"), fields_of(&original, b"key"));
                 let fields = fields_of(&series, b"key");
                 let copies =
                     [rebuild(&series.head(), &parts_of(&series)).unwrap(), load(&fields, RDB_VERSION).unwrap()];
@@ -259,8 +264,28 @@ fn the_newest_expired_samples_of_a_source_return_in_each_stored_form() {
                 series = copies[random.below(2) as usize].clone();
             }
         }
-        series.alter(Settings::default()).unwrap();
-        assert!(all_bits(&series).into_iter().eq(model));
+    }
+}
+
+fn without_retention(series: &Series) -> Series {
+    let mut copy = series.clone();
+    copy.alter(Settings::default()).unwrap();
+    copy
+}
+
+#[test]
+fn a_destination_keeps_as_many_expired_samples_as_a_chunk_of_redis() {
+    let mut random = Random::new();
+    for (kind, counts) in [(0, 16_384..=16_384), (7, 490..=600)] {
+        let mut series = Series::new(Settings { retention_ms: 9, ..Settings::default() }).unwrap();
+        series.set_source(Some(b"source"));
+        (0..20_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(kind)));
+        assert!(counts.contains(&(without_retention(&series).sample_count() - 10)));
+        assert!(series.memory_bytes() < 9000, "{}", series.memory_bytes());
+
+        series.apply(&Edit::Upsert(Sample { timestamp: 19_900, value: 0.5 })).unwrap();
+        assert_eq!(series.delete(19_901, TIMESTAMP_MAX).unwrap().sample_count, 10);
+        assert_eq!(series.newest(), Some(Sample { timestamp: 19_900, value: 0.5 }));
     }
 }
 

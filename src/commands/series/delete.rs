@@ -1,6 +1,6 @@
 //! Deletes samples, and corrects the destinations of their rules.
 
-use cairn_series::{Aggregator, Error, Rule};
+use cairn_series::{Aggregator, Error, Rule, Series};
 
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -19,19 +19,15 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let valid = Links::lock_valid(cx, key)?;
     reserve_log_space(cx, args, log_bytes)?;
     let series = find(cx, key)?;
-    let may_change = series.newest().is_some_and(|newest| from <= newest.timestamp);
     let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
     if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
         return Err(Error::ExpiredBucket.into());
-    } else if !expired.is_empty() && may_change {
+    } else if !expired.is_empty() {
         // A rule without a destination must not prevent the delete.
         links::remove_broken(cx, key, &valid)?;
     }
-    let mut count = 0;
-    if may_change {
-        count = delete(cx, key, (from, to), &valid)?;
-        add_replica_command(cx, args);
-    }
+    let count = delete(cx, key, (from, to), &valid)?;
+    add_replica_command(cx, args);
     cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.del", key);
     cx.reply.unsigned(count as u64);
     Ok(())
@@ -43,21 +39,27 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
     let (series, mut is_valid) = (find(cx, key)?, valid.destination_test());
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
-    let old_oldest = old_rules.first().and_then(|_| series.oldest());
+    let old_newest = series.newest().map(|newest| newest.timestamp);
+    // Redis keeps other expired samples than Cairn, so other ones return.
+    let oldest_timestamps = |cx: &mut Cx<'_>| -> Vec<_> {
+        let keys = old_rules.first().map(|_| key).into_iter().chain(old_rules.iter().map(Rule::destination));
+        keys.map(|key| peek(cx, key).and_then(Series::oldest).map_or(u64::MAX, |oldest| oldest.timestamp)).collect()
+    };
+    let old_oldest = oldest_timestamps(cx);
     let outcome = Operation::Delete(from, to).run(cx, key)?;
+    let mut differs = false;
     for old in &old_rules {
-        let series = find(cx, key)?;
-        let open = series.rule(old.destination()).and_then(open_bucket);
-        // Redis keeps other expired samples than Cairn.
-        let shows_expired = series.oldest().zip(old_oldest).is_some_and(|(new, old)| new.timestamp < old.timestamp);
         // If its open bucket has lost all samples, Redis opens the newest bucket of the destination.
-        let first = old.buckets().around(from).start;
+        let (open, first) =
+            (find(cx, key)?.rule(old.destination()).and_then(open_bucket), old.buckets().around(from).start);
         let finished = peek(cx, old.destination()).and_then(|destination| destination.timestamp_before(first));
-        let opens_other = open != open_bucket(old) && open != Some(first) && open != finished;
-        let is_known_to_differ = old.latest().is_none() || old.aggregator() == Aggregator::TimeWeightedAverage;
-        if shows_expired || opens_other || is_known_to_differ {
-            cx.engine().on_newer_write(Feature::OwnWrites);
-        }
+        differs |= open != open_bucket(old) && open != Some(first) && open != finished;
+        differs |= old.latest().is_none() && old_newest.is_some();
+        differs |= old.aggregator() == Aggregator::TimeWeightedAverage && Some(from) <= old_newest;
     }
-    links::apply_changes(cx, key, outcome.changes, false).map(|()| outcome.deleted_count)
+    links::apply_changes(cx, key, outcome.changes, false)?;
+    if differs || oldest_timestamps(cx).iter().zip(&old_oldest).any(|(new, old)| new < old) {
+        cx.engine().on_newer_write(Feature::OwnWrites);
+    }
+    Ok(outcome.deleted_count)
 }

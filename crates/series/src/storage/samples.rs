@@ -164,9 +164,12 @@ impl Samples {
         Ok(())
     }
 
-    /// Removes the samples of a span, and returns their number.
+    /// Removes the samples of a span, and returns the number of those that have not expired.
     pub(crate) fn delete(&mut self, span: &RangeInclusive<u64>) -> usize {
         self.clean_first_block();
+        if *span.start() < self.floor {
+            self.change_expired(|run| run.remove(run.indexes(span)));
+        }
         let old_length = self.tail.len();
         self.tail.retain(|sample| !span.contains(&sample.timestamp));
         let mut count = old_length - self.tail.len();
@@ -223,7 +226,7 @@ impl Samples {
     pub(crate) fn show_expired(&mut self) {
         self.clean_first_block();
         self.floor = 0;
-        let mut run = self.expired.as_deref_mut().map(std::mem::take).unwrap_or_default().newest();
+        let mut run = self.expired.as_deref_mut().map(std::mem::take).unwrap_or_default().kept();
         if self.tail.is_empty() {
             self.tail.extend(run.pop());
         }
@@ -231,19 +234,38 @@ impl Samples {
     }
 
     /// Returns the kept samples that have left their chunks.
-    pub(crate) fn expired_block(&self) -> Option<Block> {
-        let run = self.expired.as_ref()?.newest();
-        (run.len() > 0).then(|| Block::new(&run.timestamps, &run.values))
+    pub(crate) fn expired_blocks(&self) -> Vec<Block> {
+        let run = self.expired.as_deref().map(Expired::kept).unwrap_or_default();
+        let parts = run.timestamps.chunks(BLOCK_MAX).zip(run.values.chunks(BLOCK_MAX));
+        parts.map(|(timestamps, values)| Block::new(timestamps, values)).collect()
     }
 
-    /// Takes the result of [`Samples::expired_block`]. There must be no blocks and no kept samples yet.
+    /// Takes the next of the [`Samples::expired_blocks`]. There must be no other blocks yet.
     pub(crate) fn load_expired(&mut self, block: &Block) -> Result<(), Error> {
-        let expired = self.expired.as_mut().filter(|it| it.last_timestamp().is_none()).ok_or(Error::Invalid)?;
-        check(block.last < self.floor)?;
+        let expired = self.expired.as_mut().ok_or(Error::Invalid)?;
+        check(expired.last_timestamp() < Some(block.first) && block.last < self.floor)?;
         let mut run = Run::default();
         block.decode(&mut run);
         expired.extend(run.iter());
         Ok(())
+    }
+
+    /// Gives a kept sample a new value. Changes nothing if no kept sample has this timestamp.
+    pub(crate) fn replace_expired(&mut self, sample: Sample) {
+        self.change_expired(|run| {
+            if let Ok(index) = run.timestamps.binary_search(&sample.timestamp) {
+                run.values[index] = sample.value;
+            }
+        });
+    }
+
+    fn change_expired(&mut self, change: impl FnOnce(&mut Run)) {
+        self.clean_first_block();
+        if let Some(expired) = self.expired.as_deref_mut() {
+            let mut run = expired.kept();
+            change(&mut run);
+            *expired = Expired::of(&run);
+        }
     }
 
     /// Removes the first blocks, whose samples have all expired.

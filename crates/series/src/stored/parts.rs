@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample;
-//!       optionally a block with the expired samples that can return, after its length
+//!       blocks with the expired samples that can return, each after its length
 //!       The description is that of `rdb.rs` in version 9. It counts only the samples in the tail.
 //!       An integer is a varint, a double has 8 little-endian bytes, and a text follows its length.
 //! part  one or more blocks, each after its length
@@ -35,7 +35,7 @@ impl Series {
         write_description(self, tail.len(), out);
         out(Field::Integer(tail.len() as u64));
         tail.iter().flat_map(|sample| [Field::Integer(sample.timestamp), Field::Double(sample.value)]).for_each(out);
-        self.samples.expired_block().inspect(|block| put_text(&mut head, block.bytes()));
+        self.samples.expired_blocks().iter().for_each(|block| put_text(&mut head, block.bytes()));
         head
     }
 
@@ -50,10 +50,10 @@ impl Series {
         }
         series.samples = loader.finish();
         series.expire();
-        if !head.rest.is_empty() {
+        while !head.rest.is_empty() {
             series.samples.load_expired(&Block::from_bytes(take_text(&mut head.rest)?)?)?;
         }
-        check(head.rest.is_empty()).map(|()| series)
+        Ok(series)
     }
 
     /// Returns the part at a position, and the position of the next part. Returns `None` at the end.
