@@ -42,7 +42,7 @@ pub struct RestoreArguments {
     /// First remove all keys and functions of the server or cluster
     #[arg(long, conflicts_with_all = ["to", "into"])]
     replace: bool,
-    /// Restore only the keys that match this pattern, as in KEYS. They replace the keys of the same names. All other keys,
+    /// Restore only the keys that match this pattern, in all databases. They replace the keys of the same names. All other keys,
     /// the functions and the indexes stay as they are. You can repeat this option
     #[arg(long = "match", value_name = "PATTERN", conflicts_with_all = ["to", "into", "replace"])]
     patterns: Vec<OsString>,

@@ -73,7 +73,7 @@ fn a_pattern_restores_only_its_keys() {
     fill([&server], "a");
     backup(&path, &server, &[]).expect(0, "605 keys");
     check(&mut client, "FLUSHALL\nFUNCTION FLUSH\nRPUSH cart:1 x\nRPUSH cart:list c\nMSET cart:3 new other new");
-    restore(&path, &server, &["--match", "nothing*"]).expect(2, "no key of the backup matches");
+    restore(&path, &server, &["--match", "cart:*", "--match", "nothing*"]).expect(2, "no key of the backup matches");
     restore(&path, &server, &["--match", "cart:*", "--match", "user:1"]).expect(0, "Restored 4 keys");
     let conversation = r#"
         MGET cart:1 cart:2 cart:3 user:1 other key1 => ["old" "old" "new" "old" "new" nil]

@@ -53,8 +53,8 @@ pub fn run(
 ) -> Result<ToolStatus, ToolError> {
     let unchanged = |reason: ToolError| reason.with_note("Nothing was written.");
     let source = Source::open(path, patterns).map_err(unchanged)?;
-    if !patterns.is_empty() && source.key_count == 0 {
-        return Err(unchanged("no key of the backup matches the pattern".into()));
+    if let Some(pattern) = source.unused_patterns.first() {
+        return Err(unchanged(format!("no key of the backup matches the pattern {pattern:?}").into()));
     }
     let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
     check_commands(&primaries, &source, old_data).map_err(unchanged)?;

@@ -38,6 +38,8 @@ pub(super) struct Source {
     files: Vec<SourceFile>,
     /// If there are patterns, the source has only the matching keys, and neither functions nor indexes.
     patterns: Vec<OsString>,
+    /// The patterns that match no key.
+    pub unused_patterns: Vec<OsString>,
     pub key_count: u64,
     /// Number of the keys outside the slots of their file. Only redis-cli writes such keys, if slots move meanwhile.
     foreign_key_count: u64,
@@ -58,7 +60,7 @@ pub(super) struct Source {
 
 impl Source {
     pub fn open(path: &Path, patterns: &[OsString]) -> Result<Source, ToolError> {
-        let mut source = Source { patterns: patterns.into(), ..Source::default() };
+        let mut source = Source { patterns: patterns.into(), unused_patterns: patterns.into(), ..Source::default() };
         for file in find_files(path)? {
             source.check(&file).map_err(|reason| with_path(&file.path, reason))?;
             source.files.push(file);
@@ -67,8 +69,7 @@ impl Source {
     }
 
     fn has_key(&self, key: &[u8]) -> bool {
-        let matches = |pattern: &OsString| glob::matches(pattern.as_encoded_bytes(), key, false);
-        self.patterns.is_empty() || self.patterns.iter().any(matches)
+        self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, key))
     }
 
     fn check(&mut self, file: &SourceFile) -> Result<(), ToolError> {
@@ -77,6 +78,7 @@ impl Source {
         let left_out_count = read_events(&mut input, file, |db, event| match event {
             RdbEvent::Key(saved) if self.has_key(saved.key) => {
                 let slot = SlotId::of_key(saved.key);
+                self.unused_patterns.retain(|pattern| !matches(pattern, saved.key));
                 self.key_count += 1;
                 self.foreign_key_count += u64::from(!file.slots.contains(slot));
                 self.used_slots.insert(slot);
@@ -175,6 +177,10 @@ impl Source {
         }
         Ok(())
     }
+}
+
+fn matches(pattern: &OsString, key: &[u8]) -> bool {
+    glob::matches(pattern.as_encoded_bytes(), key, false)
 }
 
 fn needed_feature(saved: SavedKey<'_>) -> Option<Feature> {
