@@ -62,20 +62,22 @@ async function measureKeys(page, url, count) {
   fill(count);
   // The nodes first write their checkpoints.
   await sleep(20_000);
-  /** Returns the time of the page's clock at which the list is full or complete. */
+  // The page itself notes when the list is full or complete, because Playwright sees it later.
+  await page.addInitScript(() => {
+    const note = () => {
+      const isShown = /^(Keys|No key)/.test(document.querySelector("#key-status")?.textContent);
+      window.shownMs = isShown ? (window.shownMs ?? performance.now()) : undefined;
+    };
+    new MutationObserver(note).observe(document, { childList: true, subtree: true });
+  });
   const shownMs = async () =>
-    (
-      await page.waitForFunction(
-        () => /^(Keys|No key)/.test(document.querySelector("#key-status").textContent) && performance.now(),
-        null,
-        { timeout: 120_000 },
-      )
-    ).jsonValue();
+    (await page.waitForFunction(() => window.shownMs, null, { timeout: 120_000 })).jsonValue();
   const times = [];
   for (let round = 0; round < 5; round++) {
     await page.goto("about:blank");
     await page.goto(`${url}#keys`);
     times.push(await shownMs());
+    await sleep(1500);
   }
   console.log(await page.locator("#summary", { hasText: "keys" }).textContent());
   console.log(`from the address to the first page of keys: ${median(times)} ms`);
