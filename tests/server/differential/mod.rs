@@ -388,6 +388,22 @@ fn weights_that_are_empty_or_begin_with_a_space_sort_as_in_redis_7() {
     }
 }
 
+#[test]
+fn sort_stores_the_values_of_present_and_missing_keys_as_redis_7() {
+    let [tested, oracle] = [Server::start(), Server::start_redis(&[])].map(|server| {
+        let mut client = server.client();
+        client.run("MSET w_1 5 w_3 -1");
+        client.run("RPUSH list 3 2 1 10");
+        let replies = ["", "BY w_* DESC", "ALPHA LIMIT 1 3", "BY w_* GET #"].map(|options| {
+            let lines = [&format!("SORT list {options} GET w_* STORE stored"), "LRANGE stored 0 -1", "SORT stored"];
+            lines.map(|line| client.run(line))
+        });
+        assert!(replies.iter().flatten().all(|reply| !reply.is_error()));
+        replies
+    });
+    assert_eq!(tested, oracle);
+}
+
 /// Both servers return the same bytes for damaged requests. They also send the same protocol errors, and close the
 /// connection after the same requests.
 #[test]
