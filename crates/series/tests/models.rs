@@ -397,7 +397,8 @@ fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
 fn damaged_stored_forms_give_an_error_or_a_working_series() {
     let mut random = Random::new();
     for encoding in [Encoding::Compressed, Encoding::Uncompressed] {
-        let series = full_series(&mut random, encoding);
+        let mut series = full_series(&mut random, encoding);
+        series.alter(Settings { retention_ms: 1500, ..series.settings().clone() }).unwrap();
         let whole = fields_of(&series, b"key");
         assert!((0..whole.len()).all(|length| load(&whole[..length], RDB_VERSION).is_err()));
         for round in 0..1500 {
