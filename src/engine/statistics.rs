@@ -2,6 +2,7 @@
 
 pub mod hot_keys;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -34,6 +35,8 @@ pub struct Statistics {
     command_logs: [SlowLog; LogKind::ALL.len()],
     pub latency: LatencyEvents,
     pub rates: Rates,
+    /// The samples for the charts of the page, oldest first. Each is one line of JSON. Only `metrics-port` adds them.
+    pub history: Mutex<VecDeque<String>>,
 }
 
 impl Statistics {
@@ -49,6 +52,7 @@ impl Statistics {
             hot_keys: HotKeys::default(),
             command_logs: Default::default(),
             latency: LatencyEvents::default(),
+            history: Mutex::default(),
             rates: Rates::default(),
         }
     }

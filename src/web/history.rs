@@ -1,40 +1,40 @@
 //! The counters of this server in the last five minutes, so that the charts have a past when the page opens.
 //!
-//! A task of the web thread adds the samples, and requests read them. A mutex protects the list.
+//! A task of the web thread adds the samples to `Statistics::history`. The page of any node reads them with INFO.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::replies::{BUCKET_COUNT, is_background};
+use super::replies::{BUCKET_COUNT, info_fields, is_background};
 use crate::base::{clock, memory};
 use crate::engine::Engine;
 use crate::execution::registry;
 use crate::metrics::histogram::MergedHistogram;
+use crate::tool::cluster::client::Client;
+use crate::tool::error::ToolError;
 
 const PERIOD: Duration = Duration::from_secs(5);
 const SAMPLES_MAX: usize = 61;
 
-/// The oldest sample is first. Each one has the type `Sample` of `page/types.d.ts`.
-static SAMPLES: Mutex<VecDeque<Value>> = Mutex::new(VecDeque::new());
-
 /// Adds samples until the process ends.
 pub(super) async fn record(engine: Arc<Engine>) {
     loop {
-        add(&mut SAMPLES.lock(), sample(&engine));
+        let sample = sample(&engine).to_string();
+        add(&mut engine.statistics.history.lock(), sample);
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-/// Returns the samples. They have figures of INFO, so the caller must check that the visitor may run INFO.
-pub(super) fn read() -> Value {
-    SAMPLES.lock().iter().cloned().collect()
+/// Returns the samples of a node, in the type `Sample` of `page/types.d.ts`. Other servers and older versions have none.
+pub(super) fn read(client: &mut Client) -> Result<Value, ToolError> {
+    let text = client.text(&["INFO", "history"])?;
+    Ok(info_fields(&text).filter_map(|(_, sample)| serde_json::from_str::<Value>(sample).ok()).collect())
 }
 
-fn add(samples: &mut VecDeque<Value>, sample: Value) {
+fn add(samples: &mut VecDeque<String>, sample: String) {
     if samples.len() == SAMPLES_MAX {
         samples.pop_front();
     }
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn only_the_newest_samples_stay() {
         let mut samples = VecDeque::new();
-        (0..100).for_each(|number| add(&mut samples, number.into()));
-        assert!(samples.into_iter().eq((100 - SAMPLES_MAX..100).map(Value::from)));
+        (0..100).for_each(|number: usize| add(&mut samples, number.to_string()));
+        assert!(samples.into_iter().eq((100 - SAMPLES_MAX..100).map(|number| number.to_string())));
     }
 }

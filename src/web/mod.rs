@@ -5,10 +5,11 @@
 //!                   |-------> `files` of page/, `probes`
 //! ```
 //! Data comes from commands, which run with the address and the user of the visitor. So ACL rules, protected mode and
-//! `rename-command` apply without any code here. The server stores no sessions. Only the probes, `metrics/limits.rs`,
-//! `history` and the shards of `api/overview.rs` show data of the engine itself.
+//! `rename-command` apply without any code here. The server stores no sessions. Only the probes, `metrics/limits.rs`
+//! and the shards of `api/overview.rs` show data of the engine itself.
 
 mod api;
+mod body;
 mod files;
 pub mod headers;
 mod history;

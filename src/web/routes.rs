@@ -4,18 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
-use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::response::{HttpError, Response, TEXT, respond};
 use super::visitor::{HttpPeer, Visitor};
-use super::{api, files, headers, metrics, probes};
+use super::{api, body, files, headers, metrics, probes};
 
 /// Time limit for reading the head of a request. The body has the same limit.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,6 +30,8 @@ static WORK_PERMITS: Semaphore = Semaphore::const_new(16);
 /// The same for the requests about keys and values. They can wait in blocking commands, so they must not use up
 /// [`WORK_PERMITS`], which the metrics need.
 static DATA_PERMITS: Semaphore = Semaphore::const_new(8);
+/// Limits the bodies above [`BODY_BYTES_MAX`] in memory. Only a visitor who has logged in may send one.
+static LARGE_BODY_PERMITS: Semaphore = Semaphore::const_new(2);
 
 pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
@@ -59,12 +59,22 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
         if head.method != Method::POST || !head.headers.contains_key(PAGE_HEADER) {
             return forbidden("Only the page of this server may use this path.");
         }
+        let is_large = body.size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX as u64);
         let (handler, bytes_max, permits) = match api::find_data(name) {
             Some(handler) => (handler, DATA_BODY_BYTES_MAX, &DATA_PERMITS),
             None => (api::find(name).ok_or(unknown)?, BODY_BYTES_MAX, &WORK_PERMITS),
         };
-        let input = read_json(body, bytes_max).await?;
-        let output = run(peer, head, permits, move |visitor| Ok(handler(visitor, &input)?.to_string())).await?;
+        let mut large_permit = None;
+        if is_large && bytes_max > BODY_BYTES_MAX {
+            run(peer.clone(), head, permits, |visitor| visitor.require_login().map(|()| String::new())).await?;
+            large_permit = Some(acquire(&LARGE_BODY_PERMITS).await?);
+        }
+        let input = body::read(body, bytes_max).await?;
+        let work = move |visitor: &mut Visitor| {
+            let _permit = large_permit;
+            Ok(handler(visitor, &body::parse(&input)?)?.to_string())
+        };
+        let output = run(peer, head, permits, work).await?;
         return Ok(respond(StatusCode::OK, "application/json", output));
     }
     if head.method != Method::GET && head.method != Method::HEAD {
@@ -88,18 +98,9 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
     })
 }
 
-async fn read_json(body: Incoming, bytes_max: usize) -> Result<Value, HttpError> {
-    let too_large = HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {bytes_max} bytes."));
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large);
-    }
-    match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(body)) => serde_json::from_slice(&body.to_bytes())
-            .map_err(|error| HttpError::bad_request(format!("The body is not JSON: {error}"))),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large),
-        Ok(Err(error)) => Err(HttpError::bad_request(error.to_string())),
-        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "The body has not arrived in time.")),
-    }
+async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, HttpError> {
+    let permit = timeout(READ_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running."))
 }
 
 /// Logs the visitor in, and calls `work` on a thread that may block.
@@ -113,8 +114,7 @@ async fn run(
     let login =
         head.headers.get(AUTHORIZATION).map(|header| headers::parse_login(header.as_bytes()).ok_or_else(invalid));
     let login = login.transpose()?;
-    let busy = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running.");
-    let (permit, is_working) = (timeout(READ_TIMEOUT, permits.acquire()).await.map_err(busy)?, peer.is_working.clone());
+    let (permit, is_working) = (acquire(permits).await?, peer.is_working.clone());
     is_working.store(true, Ordering::Relaxed);
     let job = tokio::task::spawn_blocking(move || {
         let _permit = permit;

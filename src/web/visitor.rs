@@ -43,6 +43,17 @@ pub(super) struct Visitor {
     pub engine: Arc<Engine>,
 }
 
+impl Visitor {
+    /// Fails if the server needs a password, and the request has none.
+    pub fn require_login(&mut self) -> Result<(), HttpError> {
+        // HELLO needs no permission.
+        match self.client.run(&["HELLO"]) {
+            Err(error) if error.code() == "NOAUTH" => Err(error.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
+
 impl HttpPeer {
     pub fn new(stream: &AsyncStream, acceptor: Arc<Acceptor>, is_working: Arc<AtomicBool>) -> io::Result<HttpPeer> {
         let encryption = match (stream.has_tls(), stream.has_peer_certificate()) {

@@ -126,11 +126,12 @@ withCluster("the overview", () => {
   test("the charts have a past when the page opens", async () => {
     await open("");
     await see("#state", "Healthy");
-    await page.getByLabel("Node of the charts").selectOption("127.0.0.1:7001");
-    for (const title of ["Commands", "Run time", "Memory"]) {
-      assert.ok((await chart(title).locator(".line").getAttribute("d")).split("L").length > 4, title);
+    for (const node of ["127.0.0.1:7001", "127.0.0.1:7005", "All primaries"]) {
+      await page.getByLabel("Node of the charts").selectOption(node);
+      for (const title of ["Commands", "Errors", "Memory"]) {
+        assert.ok((await chart(title).locator(".line").getAttribute("d")).split("L").length > 4, `${node}: ${title}`);
+      }
     }
-    await page.getByLabel("Node of the charts").selectOption("All primaries");
   });
 
   test("a rebalance shows its plan first", async () => {

@@ -47,6 +47,18 @@ fn start(arguments: &[&str]) -> (Server, String) {
 }
 
 #[test]
+fn a_large_body_needs_a_login_and_few_values() {
+    let (_server, address) = start(&["--requirepass", "secret"]);
+    // The server answers before the body arrives.
+    let head = "POST /api/run HTTP/1.0\r\nX-Cairn-Page: 1\r\nContent-Length: 900000\r\n\r\n";
+    assert_eq!(send(&address, head).0, 401);
+    assert_eq!(post(&address, "run", ":secret", json!(vec![json!({ "": 0 }); 100_000])), Err(413));
+    let commands = json!([["SET", "k", "{,".repeat(100_000)], ["STRLEN", "k"]]);
+    let output = post(&address, "run", ":secret", json!({ "node": "", "db": "0", "commands": commands }));
+    assert_eq!(output.unwrap()["replies"][1]["integer"], "200000");
+}
+
+#[test]
 fn the_tool_recognises_the_port_of_the_page() {
     let (_server, address) = start(&[]);
     cairn(&["cluster", "status", &address]).expect(2, "is the port of a web page");

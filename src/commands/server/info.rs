@@ -73,6 +73,7 @@ static SECTIONS: &[Section] = &[
     section("scriptingengines", Shown::WithAll, info_extras::scripting_engines),
     section("keyspace", Shown::ByDefault, keyspace),
     section("keysizes", Shown::OnlyByName, info_extras::key_sizes),
+    section("history", Shown::OnlyByName, info_extras::history),
     section("debug", Shown::OnlyByName, debug),
 ];
 

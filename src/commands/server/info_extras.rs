@@ -30,6 +30,14 @@ pub(super) const UNMEASURED_MEMORY: &[&str] = &[
     "mem_replicas_repl_buffer",
 ];
 
+/// Only in Cairn: the page of any node reads this section for its charts.
+pub(super) fn history(cx: &mut Cx<'_>, text: &mut InfoText) {
+    text.heading("History");
+    for (number, sample) in cx.engine().statistics.history.lock().iter().enumerate() {
+        text.field(&format!("history_sample{number}"), sample);
+    }
+}
+
 pub(super) fn write_pause(cx: &Cx<'_>, text: &mut InfoText) {
     let pause = cx.engine().pause.describe();
     let reason = pause.map_or("none", |(cause, ..)| match cause {

@@ -42,10 +42,8 @@ const SHOWN_FIELDS: [&str; 18] = [
 
 pub(super) fn overview(visitor: &mut Visitor, input: &Value) -> Output {
     let nodes = view::read_if_cluster(&mut visitor.client)?;
-    let mut own = read_figures(&mut visitor.client, nodes.is_some())?;
-    if input["history"] == true {
-        own["history"] = history::read();
-    }
+    let with_history = input["history"] == true;
+    let own = read_figures(&mut visitor.client, nodes.is_some(), with_history)?;
     let (state, nodes) = match nodes {
         None => {
             let role = if own["info"]["role"] == "slave" { "replica" } else { "primary" };
@@ -60,7 +58,11 @@ pub(super) fn overview(visitor: &mut Visitor, input: &Value) -> Output {
             let read = |node: &NodeView| match (node.has("myself"), node.has("fail")) {
                 (true, _) => Ok(own.clone()),
                 (_, true) => Err(format!("{} does not answer the other nodes", node.address).into()),
-                _ => read_figures(&mut Client::connect_within(&node.address, credentials, NODE_TIMEOUT)?, true),
+                _ => read_figures(
+                    &mut Client::connect_within(&node.address, credentials, NODE_TIMEOUT)?,
+                    true,
+                    with_history,
+                ),
             };
             let shards = shard_primaries(&visitor.engine);
             let nodes =
@@ -102,7 +104,7 @@ fn describe(node: &NodeView, shard: &str, figures: Result<Value, ToolError>) -> 
     described
 }
 
-fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, ToolError> {
+fn read_figures(client: &mut Client, is_cluster: bool, with_history: bool) -> Result<Value, ToolError> {
     let text = client.text(&["INFO"])?;
     let is_shown = |name: &str| name == "used_memory" || SHOWN_FIELDS.iter().any(|start| name.starts_with(start));
     let fields = info_fields(&text).filter(|(name, _)| is_shown(name));
@@ -117,6 +119,7 @@ fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, ToolErro
         ("info", Value::from(info)),
         ("keys", view::key_count(&text).into()),
         ("latency", latency_counts(&answers[0]).into()),
+        ("history", if with_history { history::read(client)? } else { Value::Null }),
         ("moves", moves.collect()),
         ("writeProblem", write_problem.into()),
     ]))

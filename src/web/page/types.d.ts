@@ -14,7 +14,7 @@ interface Figures {
   /** The number of calls up to each of `boundsUs`, and then the number of all calls. */
   latency: number[];
   /** Earlier samples, oldest first, if the request asks for them. */
-  history?: Sample[];
+  history: Sample[] | null;
   moves: Move[];
   /** Null if the node accepts writes, or refuses them only because it is a replica. */
   writeProblem: (Problem & { code: string }) | null;

@@ -54,9 +54,13 @@ export const hash = (key) => ({
     const rows = names.map((name) => {
       const [field, at] = [textOf(name), fields.indexOf(textOf(name))];
       const [value, leftMs] = [values[short.indexOf(field)], numberOf(itemsOf(expiries[0])[at])];
-      /** HSET would remove the expiry of the field. @param {string[]} values */
-      const apply = ([text]) =>
-        leftMs >= 0 ? key.run("HSETEX", "KEEPTTL", "FIELDS", 1, field, text) : key.run("HSET", field, text);
+      /** HSET would remove the expiry of the field, and bring back a field that has expired. @param {string[]} values */
+      const apply = async ([text]) => {
+        const isUnchanged = (await key.run("HGET", field)) === value;
+        if (!isUnchanged || !numberOf(await key.run("HSETEX", "FXX", "KEEPTTL", "FIELDS", 1, field, text))) {
+          throw new Error("The field has changed or expired. Cancel, and refresh the key.");
+        }
+      };
       const size = at < 0 ? "" : `${bytes(numberOf(lengths[at]))}, too long to show`;
       return {
         name,
@@ -145,7 +149,13 @@ export const sortedSet = (key) => ({
     }));
     return { rows, next: nextRank(start + rows.length, key.length) };
   },
-  add: { fields: { Member: "", Score: "0" }, apply: ([member, score]) => key.run("ZADD", score.trim(), member) },
+  add: {
+    fields: { Member: "", Score: "0" },
+    async apply([member, score]) {
+      if (!numberOf(await key.run("ZADD", "NX", score.trim(), member)))
+        throw new Error("The set has this member already.");
+    },
+  },
 });
 
 /** @type {Describe} */
@@ -187,7 +197,13 @@ export const array = (key) => ({
     const hasMore = rows.length < key.length && rows.length + omittedOf(reply) >= count;
     return { rows, next: hasMore ? String(BigInt(rows[rows.length - 1].name) + 1n) : undefined };
   },
-  add: { fields: { Index: "", Value: "" }, apply: ([index, value]) => key.run("ARSET", index.trim(), value) },
+  add: {
+    fields: { Index: "", Value: "" },
+    async apply([index, value]) {
+      if ((await key.run("ARGET", index.trim())) !== null) throw new Error("The array has this index already.");
+      await key.run("ARSET", index.trim(), value);
+    },
+  },
 });
 
 /** @type {Describe} */
