@@ -9,7 +9,7 @@ from pathlib import Path
 
 from control_plane import CommandError, run, wait_until
 from load import Client, ReplyError
-from release import METRICS_LOGIN, SERVERS, Release
+from release import CHART, METRICS_LOGIN, SERVERS, Release
 
 FAST = {"minReadySeconds": 2}
 FUNCTION = "#!lua name=library\nredis.register_function('answer', function() return 42 end)"
@@ -74,6 +74,7 @@ def single(kubelet):
     with release.step("upgrade"), release.replacing_all_pods():
         release.upgrade({"config": ["maxmemory-policy allkeys-lhd"]})
     assert release.ask("cairn-0", "CONFIG", "GET", "maxmemory-policy")[1] == "allkeys-lhd"
+    assert_fails("has cluster.enabled=false", release.upgrade, {"cluster.enabled": True})
     with release.step("kill"):
         crash(release, ["cairn-0"])
     release.uninstall()
@@ -94,6 +95,7 @@ def restarts(kubelet):
     with release.step("install", 3, 1):
         release.install(release.make_secrets(has_tls=False) | FAST | {"cluster.enabled": True})
     check_access(release)
+    assert_fails("has cluster.enabled=true", release.helm, "upgrade", "cairn", CHART, "--set", "auth.secret=auth")
     old = release.addresses()
     with release.step("restart of all, with new addresses", 3, 1), release.replacing_all_pods():
         release.kubectl("delete", "pods", "-l", SERVERS, "--wait=false")
@@ -146,6 +148,8 @@ def scaling(kubelet):
         release.upgrade({"cluster.shards": 4, "image.tag": "next"})
     with release.step("rollback to 3 shards", 3, 1), release.replacing_all_pods():
         release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
+    with release.step("rollback during a scale-out", 3, 1):
+        roll_back_scale_out(release)
     with release.step("a second replica", 3, 2):
         release.upgrade({"cluster.replicas": 2})
     assert release.ask("cairn-0-2", "CLUSTER", "FAILOVER") == "OK"
@@ -153,6 +157,22 @@ def scaling(kubelet):
     with release.step("one replica again, which removes a primary", 3, 1):
         release.upgrade({"cluster.replicas": 1})
     release.uninstall()
+
+
+def roll_back_scale_out(release):
+    """The hook must end the Job of the scale-out, and Kubernetes must not run that Job again."""
+    def job_pods():
+        return [pod for pod in list(release.kubelet.pods.values()) if pod.container["name"] == "create"]
+    earlier = job_pods()
+    release.helm("upgrade", "cairn", CHART, "--reuse-values", "--set", "cluster.shards=4")
+    wait_until("the Job runs", lambda: "cairn-cluster-create" in release.ask("cairn-0-0", "CLIENT", "LIST"))
+    [old] = (pod for pod in job_pods() if pod not in earlier)
+    job = release.api.get(f"/apis/batch/v1/namespaces/{release.namespace}/jobs/{old.name.rpartition('-')[0]}")
+    assert job["spec"]["backoffLimit"] == 0
+    wait_until("a new pod joins", lambda: "cairn-3-" in release.ask("cairn-0-0", "CLUSTER", "NODES"))
+    release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
+    log = (old.folder / "log").read_text()
+    assert "may remove listed nodes" in log or "slots are served" in log, log
 
 
 def refuse_scale_in(release):

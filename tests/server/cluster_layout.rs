@@ -1,7 +1,7 @@
 //! `cairn cluster create` and `cairn cluster shrink`. `make kubernetes-tests` runs them under load and with restarts.
 
 use crate::cluster_tool::{run, text};
-use crate::support::{Reply, Server, free_port, wait_until};
+use crate::support::{DataDirectory, Reply, Server, free_port, wait_until};
 
 fn start_node() -> Server {
     let bus_port = free_port().to_string();
@@ -70,11 +70,79 @@ fn create_refuses_unusable_nodes_and_changes_nothing() {
 fn a_command_waits_for_an_earlier_command() {
     let nodes = [start_node()];
     let mut earlier = nodes[0].client();
-    assert_eq!(earlier.run("CLIENT SETNAME cairn-cluster-layout"), Reply::ok());
+    assert_eq!(earlier.run("CLIENT SETNAME cairn-cluster-create"), Reply::ok());
     for command in ["create", "shrink"] {
-        assert_fails(&[command, "--timeout", "0", &shard(&nodes)], "is running");
+        assert_fails(&[command, "--timeout", "0", &shard(&nodes)], "No progress");
     }
-    drop(earlier);
+    assert_eq!(earlier.run("CLIENT SETNAME cairn-cluster-shrink"), Reply::ok());
+    assert_fails(&["shrink", "--timeout", "0", &shard(&nodes)], "No progress");
+    assert_fails(&["create", &shard(&nodes)], "may remove listed nodes");
+    assert_eq!(earlier.run("CLIENT SETNAME ended"), Reply::ok());
     succeed(&["create", &shard(&nodes)]);
     wait_until("the node accepts writes", || nodes[0].client().run("SET key value") == Reply::ok());
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn shrink_ends_a_create_that_waits_for_a_node() {
+    let nodes = [start_node()];
+    let (first, absent) = (shard(&nodes), format!("127.0.0.1:{}", free_port()));
+    succeed(&["create", &first]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_fails(&["create", &first, &absent], "may remove listed nodes"));
+        wait_until("create runs", || nodes[0].client().run("CLIENT LIST").text().contains("cairn-cluster-create"));
+        succeed(&["shrink", &first]);
+    });
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn shrink_refuses_keys_that_do_not_fit_and_create_reports_evictions() {
+    let nodes = [start_node(), start_node()];
+    let [first, second] = [&nodes[..1], &nodes[1..]].map(shard);
+    let used_bytes = || -> u64 {
+        let info = nodes[0].client().run("INFO memory");
+        info.text().lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).unwrap()
+    };
+    succeed(&["create", &first]);
+    let (mut client, empty_bytes) = (nodes[0].client(), used_bytes());
+    (0..400).for_each(|key| drop(client.run(&format!("SETRANGE {key} 100000 v"))));
+    let (all_keys, key_bytes) = (key_count(&nodes[0]), used_bytes() - empty_bytes);
+    let room_for = |percent: u64| empty_bytes + key_bytes * percent / 100;
+    let limit = |node: &Server, percent: u64| {
+        let command = format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {}", room_for(percent));
+        assert_eq!(node.client().run(&command), Reply::ok());
+    };
+    assert!(!succeed(&["create", &first, &second]).contains("evicted"));
+    wait_until("the source has freed the moved keys", || used_bytes() < room_for(70));
+    let before = nodes.each_ref().map(key_count);
+    limit(&nodes[0], 80);
+    assert_fails(&["shrink", &first], "Raise maxmemory");
+    assert_eq!(nodes.each_ref().map(key_count), before);
+    limit(&nodes[0], 130);
+    assert!(!succeed(&["shrink", &first]).contains("evicted"));
+    assert_eq!(key_count(&nodes[0]), all_keys);
+    limit(&nodes[1], 30);
+    assert!(succeed(&["create", &first, &second]).contains(&format!("{second} has evicted")));
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_replica_that_was_down_during_its_removal_joins_after_a_reset() {
+    let (directory, bus_port) = (DataDirectory::new(), free_port().to_string());
+    let arguments =
+        ["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--cluster-allow-replica-migration", "no"];
+    let mut nodes = [start_node(), start_node(), Server::start_on(&directory, &arguments)];
+    let first = shard(&nodes[..1]);
+    succeed(&["create", &first, &shard(&nodes[1..])]);
+    // The second shard has the slot of this key.
+    assert_eq!(nodes[1].client().run("SET a value"), Reply::ok());
+    wait_until("the replica has the key", || key_count(&nodes[2]) == key_count(&nodes[1]));
+    nodes[2].terminate();
+    assert_eq!(succeed(&["shrink", &first]).matches("was not reset").count(), 1);
+    nodes[2] = Server::start_on(&directory, &arguments);
+    let second = shard(&nodes[1..]);
+    assert_fails(&["create", &first, &second], &format!("{} was removed", shard(&nodes[2..])));
+    assert_eq!(nodes[2].client().run("CLUSTER RESET HARD"), Reply::ok());
+    succeed(&["create", &first, &second]);
 }

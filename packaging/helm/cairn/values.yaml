@@ -23,7 +23,7 @@ tls:
   authClients: false
 
 cluster:
-  # false means one server. Do not change this for an installed release.
+  # false means one server. An upgrade cannot change this.
   enabled: false
   # Change only one of these two numbers in each upgrade.
   shards: 3
@@ -33,7 +33,8 @@ cluster:
   antiAffinity: required
   # The label of nodes that tells machines apart. Use topology.kubernetes.io/zone for zones.
   topologyKey: kubernetes.io/hostname
-  # A Job that changes the cluster fails after this many seconds without progress.
+  # The hook that empties pods fails after this many seconds without progress.
+  # The Job that joins pods waits ten times as long, because they must start and sync.
   timeoutSeconds: 240
   jobResources:
     requests: { cpu: 50m, memory: 64Mi }

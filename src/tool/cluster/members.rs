@@ -234,13 +234,14 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
     let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
     // Reset the removed node if it answers. Check its id first, because another node may now use the address. The hard
     // reset gives the node a new id, so it can join again at once.
-    if let Ok(mut client) = connect(removed) {
-        when_loaded(|| match client.text(&["CLUSTER", "MYID"]) {
-            Ok(found) if found == id => client.run(&["CLUSTER", "RESET", "HARD"]).map(drop),
+    let has_answered = match connect(removed) {
+        Ok(mut client) => when_loaded(|| match client.text(&["CLUSTER", "MYID"]) {
+            Ok(found) if found == id => client.run(&["CLUSTER", "RESET", "HARD"]).map(|_| true),
             Err(error) if error.code() == "LOADING" => Err(error),
-            _ => Ok(()),
-        })?;
-    }
+            reply => Ok(reply.is_ok()),
+        })?,
+        Err(_) => false,
+    };
     for mut client in others {
         // "Unknown node" counts as success: the node may have learned of the removal from another node.
         let forgotten = when_loaded(|| client.run(&["CLUSTER", "FORGET", id]));
@@ -249,5 +250,9 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
             .or_else(|error| if error.reply().contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
     println!("{} is no longer part of the cluster.", removed.address);
+    // A node has no address if another node answers in its place.
+    if !has_answered && !removed.has("noaddr") {
+        println!("It did not answer, so it was not reset. If it returns with its data, send CLUSTER RESET HARD to it.");
+    }
     Ok(())
 }

@@ -62,7 +62,7 @@ template:
         {{- include "cairn.container" . | nindent 8 }}
         command: [cairn, cluster, {{ $command }}]
         args:
-          - --timeout={{ int .Values.cluster.timeoutSeconds }}
+          - --timeout={{ mul .Values.cluster.timeoutSeconds (eq $command "create" | ternary 10 1) }}
           {{- if .Values.tls.secret }}
           - --tls
           - --cacert=/tls/ca.crt

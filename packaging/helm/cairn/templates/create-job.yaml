@@ -10,6 +10,7 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "cairn.labels" . | nindent 4 }}
 spec:
-  backoffLimit: 10
+  # The hook of a later upgrade or rollback ends this Job. A retry could refill the pods that the hook has emptied.
+  backoffLimit: 0
   {{- $spec | nindent 2 }}
 {{- end }}

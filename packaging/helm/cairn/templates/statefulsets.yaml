@@ -1,5 +1,10 @@
 {{- /* One StatefulSet for a single server, or one for each shard. Any pod of a shard can be its primary. */ -}}
 {{- $isCluster := .Values.cluster.enabled }}
+{{- /* An upgrade to the other mode would delete all pods, and serve empty volumes. */}}
+{{- $other := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "cairn.name" .) ($isCluster | ternary "" "-0")) }}
+{{- if and .Release.IsUpgrade (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" $other) .Release.Name) }}
+{{- fail (printf "This release has cluster.enabled=%t, and an upgrade cannot change that. Pass your values again, or use --reuse-values." (not $isCluster)) }}
+{{- end }}
 {{- range $shard := until ($isCluster | ternary (int .Values.cluster.shards) 1) }}
 {{- with $ }}
 {{- $labels := include "cairn.serverLabels" . }}

@@ -13,6 +13,7 @@ use crate::tool::cluster::rebalance::TOLERANCE_PERCENT;
 /// Returns no steps if the cluster has the layout, and serves clients.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     survey.require_all()?;
+    survey.require_none_removed()?;
     let seed = survey.seed()?;
     let joins = join(survey, seed)?;
     let others = survey.others();
@@ -35,7 +36,8 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     }
     survey.nodes.iter().try_for_each(require_working)?;
     let ids = primaries.iter().map(|primary| primary.own.id.clone()).collect();
-    Ok(if is_balanced(&primaries) { Vec::new() } else { vec![Step::Balance { seed: seed.address.clone(), ids }] })
+    let balance = Step::Balance { seed: seed.address.clone(), ids, needs_room: false };
+    Ok(if is_balanced(&primaries) { Vec::new() } else { vec![balance] })
 }
 
 /// Fails for a node with data of its own. If it joined, one side of the conflict would delete its keys.
@@ -161,6 +163,18 @@ mod tests {
         assert_eq!(next("ab", &["A=0-16383 b>A a"]), r#"LostPrimary("A")"#);
         assert_eq!(next("ab", &["A b=0-16383 a"]), "Make a:1 a replica of b:1");
         assert_eq!(next("ab", &["A b=0-16383 a>b"]), "Remove the node A");
+    }
+
+    #[test]
+    fn a_node_that_has_missed_its_removal_is_refused_by_name() {
+        let old_view = "a=0-8191 C=8192-16383 d>C";
+        assert_eq!(next("a cd", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
+        assert_eq!(next("dc a", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
+        assert_eq!(next("ab", &["a=0-16383", "a=0-16383 b>a"]), "Add b:1");
+        let mut survey = survey("ab", &["a=0-16383", "a=0-16383 b"]);
+        assert_eq!(outcome(next_steps(&survey)), "Add b:1");
+        survey.nodes[1].report.info = "db0:keys=1,expires=0".into();
+        assert_eq!(next_steps(&survey), Err(Obstacle::Removed("b:1".into())));
     }
 
     #[test]

@@ -13,6 +13,7 @@
 
 mod arguments;
 mod create;
+mod memory;
 mod obstacle;
 mod rounds;
 mod shrink;

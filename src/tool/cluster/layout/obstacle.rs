@@ -15,6 +15,16 @@ pub(super) enum Obstacle {
     /// A step has run, but the survey does not show its result. The text describes the step.
     NoEffect(String),
     OtherCommand,
+    /// `create` has seen a `shrink`.
+    Shrinking,
+    /// The keys that `node` would get do not fit into its `maxmemory`.
+    NoRoom {
+        node: String,
+        needed_bytes: u64,
+        free_bytes: u64,
+    },
+    /// The cluster has removed this node, but has not reset it.
+    Removed(String),
     ListedTwice(String, String),
     OtherCluster(String),
     NotListed(String),
@@ -35,6 +45,9 @@ impl Obstacle {
     pub fn is_final(&self) -> bool {
         match self {
             Obstacle::Unusable(_)
+            | Obstacle::Shrinking
+            | Obstacle::NoRoom { .. }
+            | Obstacle::Removed(_)
             | Obstacle::ListedTwice(..)
             | Obstacle::OtherCluster(_)
             | Obstacle::NotListed(_)
@@ -81,6 +94,20 @@ impl fmt::Display for Obstacle {
                 write!(out, "\"{step}\" has had no effect yet. Check the connections between the bus ports")
             }
             Obstacle::OtherCommand => out.write_str("another `cairn cluster create` or `shrink` is running"),
+            Obstacle::Shrinking => out.write_str(
+                "`cairn cluster shrink` is running, and may remove listed nodes. When it has ended, check the list and \
+                 run this command again",
+            ),
+            Obstacle::NoRoom { node, needed_bytes, free_bytes } => write!(
+                out,
+                "{node} would get about {needed_bytes} bytes, but has only {free_bytes} free below its maxmemory. Raise \
+                 maxmemory or delete keys. To let a cache evict keys instead, use `cairn cluster remove --drain`"
+            ),
+            Obstacle::Removed(node) => write!(
+                out,
+                "{node} was removed from the cluster while it was down, and has its old state. Send CLUSTER RESET HARD \
+                 to it, which deletes its old keys, and run this command again"
+            ),
             Obstacle::ListedTwice(one, other) => write!(out, "{one} and {other} are the same node. List it once"),
             Obstacle::OtherCluster(node) => {
                 write!(out, "{node} has keys or slots, or is part of another cluster. A new node must be empty")

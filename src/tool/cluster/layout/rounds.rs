@@ -9,7 +9,7 @@ use super::arguments::LayoutArguments;
 use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::Survey;
-use super::turn::Turn;
+use super::turn::{LayoutCommand, Turn};
 use crate::base::clock;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
@@ -25,23 +25,23 @@ const REPEAT_MS: u64 = 5000;
 type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
 
 pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
-    run(arguments, super::create::next_steps)?;
+    run(arguments, LayoutCommand::Create, super::create::next_steps)?;
     let (shards, nodes) = (arguments.shards.len(), arguments.shards.iter().map(|shard| shard.0.len()).sum::<usize>());
     println!("The cluster has {nodes} nodes in {shards} shards, and all {SLOT_COUNT} slots are served.");
     Ok(ToolStatus::Intact)
 }
 
 pub fn shrink(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
-    run(arguments, super::shrink::next_steps)?;
+    run(arguments, LayoutCommand::Shrink, super::shrink::next_steps)?;
     println!("All nodes of the cluster are listed.");
     Ok(ToolStatus::Intact)
 }
 
-fn run(arguments: &LayoutArguments, choose: Chooser) -> Result<(), ToolError> {
+fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> Result<(), ToolError> {
     let credentials = &arguments.credentials;
     credentials.connector()?;
     let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
-    let mut turn = Turn::default();
+    let mut turn = Turn::new(command);
     let mut history = History::new();
     loop {
         interrupt.check()?;
@@ -49,7 +49,7 @@ fn run(arguments: &LayoutArguments, choose: Chooser) -> Result<(), ToolError> {
         let survey = Survey::read(arguments);
         history.note_state(survey.fingerprint());
         let steps = match (taken, choose(&survey)) {
-            (Err(Obstacle::OtherCommand), _) => Err(Obstacle::OtherCommand),
+            (Err(obstacle @ (Obstacle::OtherCommand | Obstacle::Shrinking)), _) => Err(obstacle),
             (_, Ok(steps)) if steps.is_empty() => return Ok(()),
             (taken, chosen) => chosen.and_then(|steps| taken.map(|()| steps)),
         };
@@ -59,11 +59,14 @@ fn run(arguments: &LayoutArguments, choose: Chooser) -> Result<(), ToolError> {
             }
             Ok(steps) => {
                 let run_step = |step: &Step| {
-                    interrupt.check()?;
+                    interrupt.check().map_err(Obstacle::StepFailed)?;
                     println!("{step}.");
                     step.run(credentials)
                 };
-                history.failure = steps.iter().try_for_each(run_step).err().map(Obstacle::StepFailed);
+                history.failure = steps.iter().try_for_each(run_step).err();
+                if let Some(obstacle) = history.failure.take_if(|failure| failure.is_final()) {
+                    return Err(obstacle.into());
+                }
                 (history.steps, history.step_ms) = (steps, clock::steady_ms());
                 continue;
             }
@@ -75,10 +78,6 @@ fn run(arguments: &LayoutArguments, choose: Chooser) -> Result<(), ToolError> {
         if clock::steady_ms() > history.progress_ms + u64::from(arguments.timeout) * 1000 {
             let note = format!("No progress for {} seconds. To continue, run the command again.", arguments.timeout);
             return Err(ToolError::from(obstacle).with_note(note));
-        }
-        if matches!(obstacle, Obstacle::Unreachable(_)) {
-            // The node may never start. Meanwhile, a command with another layout must be able to run.
-            turn.leave();
         }
         history.report(obstacle);
         std::thread::sleep(PAUSE);

@@ -19,6 +19,7 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     }
     // A mistyped address must not remove the node that the user meant.
     survey.require_all()?;
+    survey.require_none_removed()?;
     let seed = survey.seed()?;
     if let Some(foreign) = survey.nodes.iter().find(|node| !seed.knows(&node.own.id) && node.members().count() > 1) {
         return Err(Obstacle::DifferentView(foreign.address.clone()));
@@ -36,12 +37,14 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     let is_due = |other: &&Other<'_>| owners.is_empty() || other.kind == OtherKind::Replaced;
     let mut removals: Vec<&Other<'_>> = others.iter().filter(is_due).collect();
     if !removals.is_empty() {
-        removals.sort_by_key(|other| other.member.primary.is_none());
+        // Replicas leave first. An emptied primary can be a replica itself, while a replica that is down still names it.
+        let has_replica = |id: &String| others.iter().any(|other| other.member.primary.as_ref() == Some(id));
+        removals.sort_by_key(|other| has_replica(&other.member.id));
         return Ok(removals.into_iter().map(Step::remove).collect());
     }
     let is_target = |node: &&ListedNode| node.own.slot_count() > 0 && seed.knows(&node.own.id);
     let ids = survey.nodes.iter().filter(is_target).map(|node| node.own.id.clone()).collect();
-    Ok(vec![Step::Balance { seed: seed.address.clone(), ids }])
+    Ok(vec![Step::Balance { seed: seed.address.clone(), ids, needs_room: true }])
 }
 
 /// Returns `None` if the primary has no listed replica.
@@ -63,9 +66,10 @@ mod tests {
 
     #[test]
     fn a_shard_leaves_after_its_slots_and_its_replica_leaves_first() {
-        let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()] };
+        let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()], needs_room: true };
         assert_eq!(next_steps(&survey("ab", &["a=0-8191 b>a c=8192-16383 d>c"])), Ok(vec![drain]));
         assert_eq!(next("ab", &["a=0-16383 b>a c d>c"]), "Remove the node d; Remove the node c");
+        assert_eq!(next("ab", &["a=0-16383 b>a c>a d>c"]), "Remove the node d; Remove the node c");
         assert_eq!(next("ab", &["a=0-16383 b>a"]), "");
     }
 
@@ -96,6 +100,11 @@ mod tests {
         assert_eq!(next("ab", &["a=0-16383 B>a", "b"]), "");
         assert_eq!(next("ab", &["a=0-8191 B>a c=8192-16383", "b"]), "Remove the node B");
         assert_eq!(next("ab", &["A=0-8191 b>A c=8192-16383", "a"]), r#"LostPrimary("A")"#);
+    }
+
+    #[test]
+    fn a_node_that_has_missed_its_removal_is_refused_by_name() {
+        assert_eq!(next("ad", &["a=0-16383", "a=0-8191 c=8192-16383 d>c"]), r#"Removed("d:1")"#);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use super::memory::MemoryReports;
+use super::obstacle::Obstacle;
 use super::survey::Other;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
@@ -32,6 +34,8 @@ pub(super) enum Step {
     Balance {
         seed: String,
         ids: Vec<String>,
+        /// If true, nothing moves unless all keys fit. A full cache must be able to grow, so `create` does not check.
+        needs_room: bool,
     },
     FailOver {
         node: String,
@@ -47,12 +51,12 @@ impl Step {
         Step::Remove { seed: other.witness.address.clone(), id: other.member.id.clone() }
     }
 
-    pub fn run(&self, credentials: &Credentials) -> Result<(), ToolError> {
+    pub fn run(&self, credentials: &Credentials) -> Result<(), Obstacle> {
         let send = |node: &str, words: &[&str]| -> Result<(), ToolError> {
             Client::connect(node, credentials)?.run(&[&["CLUSTER"], words].concat())?;
             Ok(())
         };
-        match self {
+        let result = match self {
             Step::Meet { seed, peer, bus_port, .. } => {
                 send(seed, &["MEET", &peer.ip().to_canonical().to_string(), &peer.port().to_string(), bus_port])
             }
@@ -60,28 +64,44 @@ impl Step {
             Step::AssignSlots { node, first, last } => {
                 send(node, &["ADDSLOTSRANGE", &first.to_string(), &last.to_string()])
             }
-            Step::Balance { seed, ids } => balance(seed, ids, credentials),
+            Step::Balance { seed, ids, needs_room } => match balance(seed, ids, *needs_room, credentials) {
+                Ok(Some(shortage)) => return Err(shortage),
+                result => result.map(drop),
+            },
             Step::FailOver { node } => send(node, &["FAILOVER"]),
             Step::Remove { seed, id } => members::remove_node(seed, credentials, id),
-        }
+        };
+        result.map_err(Obstacle::StepFailed)
     }
 }
 
-fn balance(seed: &str, ids: &[String], credentials: &Credentials) -> Result<(), ToolError> {
+/// Returns an obstacle, and changes nothing, if `needs_room` is true and the keys do not fit.
+fn balance(
+    seed: &str,
+    ids: &[String],
+    needs_room: bool,
+    credentials: &Credentials,
+) -> Result<Option<Obstacle>, ToolError> {
     let primaries = view::read_primaries(seed, credentials)?;
     // After a failover since the survey, the new primary would get the weight 0.
     if let Some(id) = ids.iter().find(|id| primaries.iter().all(|primary| primary.id != **id)) {
         return Err(format!("{id} is no longer a working primary").into());
     }
     let is_kept = |primary: &NodeView| ids.contains(&primary.id);
+    let weights: Vec<f64> = primaries.iter().map(|primary| if is_kept(primary) { 1.0 } else { 0.0 }).collect();
+    let memory = MemoryReports::read(&primaries, credentials)?;
+    if needs_room && let Some(shortage) = memory.find_shortage(&weights)? {
+        return Ok(Some(shortage));
+    }
     if let Some(source) = primaries.iter().find(|primary| primary.slot_count() > 0) {
         for new in primaries.iter().filter(|primary| is_kept(primary) && primary.slot_count() == 0) {
             let [from, to] = [source, new].map(|node| Client::connect(&node.address, credentials));
             members::copy_functions(&mut from?, &mut to?)?;
         }
     }
-    let weights: Vec<f64> = primaries.iter().map(|primary| if is_kept(primary) { 1.0 } else { 0.0 }).collect();
-    rebalance::balance(credentials, &primaries, &weights, &Default::default()).map(drop)
+    let result = rebalance::balance(credentials, &primaries, &weights, &Default::default());
+    memory.print_evictions();
+    result.map(|_| None)
 }
 
 impl fmt::Display for Step {

@@ -98,6 +98,24 @@ impl Survey {
         Ok(())
     }
 
+    /// Fails for a node that the cluster has removed while it was down, if its old state would disturb the cluster.
+    ///
+    /// Such a node knows a primary with slots, but no such primary knows it. It is not reset automatically: if its
+    /// primary was lost and then forgotten, it has the last copy of the keys.
+    pub fn require_none_removed(&self) -> Result<(), Obstacle> {
+        let is_removed = |node: &&ListedNode| {
+            let owners = || self.nodes.iter().filter(|owner| owner.own.slot_count() > 0 && owner.own.id != node.own.id);
+            let is_member = |id: &str| owners().any(|owner| owner.knows(id));
+            if is_member(&node.own.id) || !owners().any(|owner| node.knows(&owner.own.id)) {
+                return false;
+            }
+            let exists = |id: &str| is_member(id) || self.find(id).is_some();
+            let has_old_keys = node.report.key_count() > 0 && !node.own.primary.as_deref().is_some_and(exists);
+            has_old_keys || node.members().any(|member| !exists(&member.id))
+        };
+        self.nodes.iter().find(is_removed).map_or(Ok(()), |node| Err(Obstacle::Removed(node.address.clone())))
+    }
+
     /// Returns the node whose view stands for the cluster: the first of those that know the most slots.
     pub fn seed(&self) -> Result<&ListedNode, Obstacle> {
         self.nodes.iter().rev().max_by_key(|node| node.assigned_slots()).ok_or(Obstacle::NoCluster)
