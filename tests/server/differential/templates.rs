@@ -128,9 +128,8 @@ const LISTS: &[&str] = &[
     "SORT|SORT_RO <list> {ALPHA|DESC|ASC} {LIMIT <index> <index>} {GET #|w_*|h_*->f|<pattern>}",
     "SORT|SORT_RO <list>|<set>|<zset> BY w_* ALPHA {DESC} {LIMIT <index> <index>} GET w_*",
     "SORT|SORT_RO <list>|<set>|<zset> BY h_*->f ALPHA {DESC} {LIMIT <index> <index>} GET h_*->f",
-    // For a missing key, GET w_* stores an empty element. A later SORT of the oracle would refuse it as a weight.
-    "SORT <list>|<set>|<zset> {BY w_*} [DESC] {LIMIT <index> <index>} {GET #} STORE <list>",
-    "SORT <list>|<set>|<zset> ALPHA {DESC} {LIMIT <index> <index>} {GET #} STORE <list>",
+    "SORT <list>|<set>|<zset> {BY w_*} [DESC] {LIMIT <index> <index>} {GET #|w_*} STORE <list>",
+    "SORT <list>|<set>|<zset> ALPHA {DESC} {LIMIT <index> <index>} {GET #|w_*} STORE <list>",
     "SORT_RO <list> STORE <list>",
     "SET <weight> <float>|<member>",
     "HSET <weighing> f <float>",
