@@ -10,8 +10,8 @@ pub const CAIRN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// Takes the value that `CAIRN_COMMIT` had in the build. The programs read it, so that a new commit does not compile
-/// the library again.
+/// Stores the value that `CAIRN_COMMIT` had during the build. Only `src/bin` reads this variable, so Cargo does not
+/// compile the library again after each commit.
 pub fn set_commit(commit: Option<&'static str>) {
     commit.filter(|commit| !commit.is_empty()).inspect(|commit| _ = COMMIT.set(commit));
 }

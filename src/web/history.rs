@@ -1,4 +1,4 @@
-//! The counters of this server in the last five minutes, so that the charts have a past when the page opens.
+//! The counters of this server in the last five minutes, so that a newly opened page can draw these minutes.
 //!
 //! A task of the web thread adds the samples to `Statistics::history`. The page of any node reads them with INFO.
 

@@ -40,7 +40,7 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let (series, mut is_valid) = (find(cx, key)?, valid.destination_test());
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
     let old_newest = series.newest().map(|newest| newest.timestamp);
-    // Redis keeps other expired samples than Cairn, so other ones return.
+    // If expired samples return, Redis can differ, because it has kept a different number of them.
     let oldest_timestamps = |cx: &mut Cx<'_>| -> Vec<_> {
         let keys = old_rules.first().map(|_| key).into_iter().chain(old_rules.iter().map(Rule::destination));
         keys.map(|key| peek(cx, key).and_then(Series::oldest).map_or(u64::MAX, |oldest| oldest.timestamp)).collect()

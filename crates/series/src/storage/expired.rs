@@ -15,11 +15,11 @@ const CHUNK_BITS: usize = 8 * 4096;
 /// Each sample needs at least two bits.
 pub(super) const KEPT_MAX: usize = CHUNK_BITS / 2;
 
-/// It can hold half as many samples again as it keeps, but never gives them.
+/// The kept samples, and up to about 50 % more older ones. No method returns the older ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expired {
     samples: Samples,
-    /// Number of samples after the last removal of those that are not kept.
+    /// Number of samples that were left when the older ones were last removed.
     trimmed_count: usize,
 }
 

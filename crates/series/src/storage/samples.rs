@@ -240,7 +240,7 @@ impl Samples {
         parts.map(|(timestamps, values)| Block::new(timestamps, values)).collect()
     }
 
-    /// Takes the next of the [`Samples::expired_blocks`]. There must be no other blocks yet.
+    /// Loads one block from [`Samples::expired_blocks`]. Call it in their order, and before `load_blocks`.
     pub(crate) fn load_expired(&mut self, block: &Block) -> Result<(), Error> {
         let expired = self.expired.as_mut().ok_or(Error::Invalid)?;
         check(expired.last_timestamp() < Some(block.first) && block.last < self.floor)?;

@@ -206,7 +206,7 @@ impl<T: Clone + Default> GraphView<T> {
                 }
                 results.visit(node, visited.nodes.len())?;
                 let others = visited.add(self.links(node.node(), layer), 2 * self.m, self.len());
-                // A prefetch waits if its page is not in the TLB. So only the likely next node gets one for its links.
+                // A prefetch is slow if its page is not in the TLB. So prefetch only the links of the likely next node.
                 let next = unvisited.peek().map_or(Ranked::LAST, |Reverse(next)| *next);
                 if next != Ranked::LAST {
                     prefetch(self.bottom_links.get(next.node()));

@@ -1,4 +1,4 @@
-//! Keeps moves from evicting keys unnoticed. A target at `maxmemory` evicts its own keys to make room for a move.
+//! Checks and reports the memory for moves. A target at `maxmemory` evicts its own keys to make room for a move.
 
 use std::collections::HashMap;
 

@@ -67,7 +67,7 @@ impl Obstacle {
     }
 }
 
-/// Sorts the error of a request to a listed node.
+/// Returns the obstacle for the error of a request to a listed node.
 impl From<ToolError> for Obstacle {
     fn from(error: ToolError) -> Obstacle {
         let is_refused = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED")

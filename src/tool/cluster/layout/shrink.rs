@@ -47,7 +47,7 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     Ok(vec![Step::Balance { seed: seed.address.clone(), ids, needs_room: true }])
 }
 
-/// Returns `None` if the primary has no listed replica.
+/// Returns `None` if the command line lists no replica of the primary.
 fn fail_over(survey: &Survey, primary_id: &str) -> Option<Result<Step, Obstacle>> {
     let replicas = survey.nodes.iter().filter(|node| node.own.primary.as_deref() == Some(primary_id));
     let best = replicas.min_by_key(|node| node.report.is_link_down())?;

@@ -10,7 +10,7 @@ use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel, split_address};
 use crate::tool::cluster::view::{NodeReport, NodeView, REPORT_TIMEOUT};
 
-/// A listed node that has answered.
+/// A node that the command line lists, and that has answered.
 pub(super) struct ListedNode {
     /// The address on the command line.
     pub address: String,
@@ -64,7 +64,7 @@ pub(super) struct Survey {
     pub shard_count: usize,
     /// The nodes that have answered, in the order of the command line.
     pub nodes: Vec<ListedNode>,
-    /// The addresses of the other listed nodes, each with the reason.
+    /// The addresses of the listed nodes that have not answered, each with its error.
     pub missing: Vec<(String, Obstacle)>,
 }
 
@@ -146,7 +146,7 @@ impl Survey {
         others
     }
 
-    /// Checks that the listed members of the seed's cluster know each other with the right roles and slots.
+    /// Checks that the listed nodes in the cluster of `seed` know each other, and agree about roles and slots.
     pub fn require_agreement(&self) -> Result<(), Obstacle> {
         let seed = self.seed()?;
         let members = || self.nodes.iter().filter(|node| seed.knows(&node.own.id));
@@ -177,7 +177,7 @@ pub(super) struct Other<'s> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OtherKind {
-    /// A listed node with another id has its address. This happens if a node starts with an empty directory.
+    /// A listed node now uses the address of this member. A node gets a new id if it starts with an empty directory.
     Replaced,
     NotListed,
 }

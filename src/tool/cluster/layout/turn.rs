@@ -53,7 +53,7 @@ impl Turn {
         Turn { command, client: None }
     }
 
-    /// Joins the queue if needed. Succeeds if this command may change the cluster.
+    /// Succeeds if this command may change the cluster now. Adds the command to the queue if it is not there yet.
     pub fn take(&mut self, address: &str, credentials: &Credentials) -> Result<(), Obstacle> {
         let mut client = match self.client.take() {
             Some(client) => client,
