@@ -116,6 +116,31 @@ def compare_deletes_on_replica(primary, replica, random):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+COUNT_AFTER = """
+for _, line in ipairs(ARGV) do
+    local words = {}
+    for word in line:gmatch('%S+') do words[#words + 1] = word end
+    redis.call(unpack(words))
+end
+return #redis.call('TS.RANGE', KEYS[1], '-', '+')
+"""
+
+
+def compare_expired_samples(redis, cairn, random):
+    """Lets the expired samples return. Cairn must have all that Redis has."""
+    for _ in range(60):
+        lines = [f"TS.CREATE s RETENTION {random.choice([1, 90, 5000])} CHUNK_SIZE {random.choice([48, 256, 4096])}"]
+        time, step_max, value_max = 0, random.choice([1, 1, 3, 1000]), random.choice([1, 2, 1000, 1 << 50])
+        for _ in range(random.choice([50, 3000, 20_000])):
+            time += random.randint(1, step_max) if random.random() < 0.9995 else 1 << 30
+            lines.append(f"TS.ADD s {time} {random.randrange(value_max)}")
+        counts = []
+        for server in (redis, cairn):
+            server.client("FLUSHALL")
+            counts.append(int(server.client("EVAL", COUNT_AFTER, 1, "s", *lines, "TS.ALTER s RETENTION 0")))
+        assert counts[0] <= counts[1], (lines[0], counts)
+
+
 def main():
     binary, modules, *seed = sys.argv[1:]
     seed = int(*seed) if seed else Random().randrange(1 << 32)
@@ -132,10 +157,12 @@ def main():
                 different += differences(clients, lines)
         assert not different, "\n".join([f"seed {seed}: {len(different)} differences", *different[:30]])
         print(f"ok  {len(makers)} conversations in both protocols", flush=True)
+        compare_expired_samples(redis, cairn, random)
+        print("ok  expired samples", flush=True)
         compare_replica(redis, cairn, random)
         compare_replica(cairn, redis, random)
         compare_deletes_on_replica(cairn, redis, random)
-    print("ok  rules on replicas\n3 passed, 0 failed")
+    print("ok  rules on replicas\n4 passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -141,6 +141,26 @@ fn a_link_counts_while_both_keys_name_each_other() {
 }
 
 #[test]
+fn expired_samples_survive_a_copy_and_a_time_without_rules() {
+    let conversation = r#"
+        TS.ALTER raw RETENTION 50
+        TS.MADD raw 1 1 raw 12 4 raw 18 8 raw 66 16
+        COPY raw copy                       => :1
+        TS.DELETERULE raw sums              => +OK
+        DEBUG RELOAD
+        TS.CREATERULE raw sums AGGREGATION sum 10
+        TS.ADD raw 67 1
+        TS.DEL raw 60 +                     => :2
+        TS.ADD raw 20 0
+        TS.RANGE sums - +                   => [[:0 +1] [:10 +12]]
+        TS.ALTER copy RETENTION 0
+        TS.RANGE copy - 20                  => [[:1 +1] [:12 +4] [:18 +8]]
+    "#;
+    let server = Server::start_with(OPTIONS);
+    check(&mut server.client(), &format!("{LINKED}\n{conversation}"));
+}
+
+#[test]
 fn a_delete_keeps_the_buckets_of_expired_samples() {
     let conversation = r#"
         TS.ALTER raw RETENTION 50

@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
-use crate::storage::{Finder, Samples};
+use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, Change, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, Sample, Settings,
     TIMESTAMP_MAX, check,
@@ -33,6 +33,7 @@ pub enum Added {
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use = "the caller applies the changes"]
 pub struct Deleted {
+    /// As in Redis, it includes expired samples.
     pub sample_count: usize,
     /// As in Redis, the rules compute their buckets again even if no sample was deleted.
     pub changes: Vec<Change>,
@@ -48,11 +49,11 @@ impl Series {
         &self.settings
     }
 
-    /// Replaces the settings. A shorter retention removes samples at once.
+    /// Replaces the settings. Another retention hides or shows samples at once, but drops none.
     pub fn alter(&mut self, settings: Settings) -> Result<(), Error> {
         settings.check()?;
         self.settings = settings;
-        self.expire();
+        self.update_floor();
         Ok(())
     }
 
@@ -97,12 +98,12 @@ impl Series {
                 return Ok(Added::Ignored { newest_timestamp: newest.timestamp });
             }
             Some(newest) if sample.timestamp <= newest.timestamp => {
-                self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
+                self.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
                 self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut changes));
             }
             _ => {
                 self.samples.push(sample);
-                self.expire();
+                self.after_insert();
                 self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut changes));
             }
         }
@@ -165,18 +166,16 @@ impl Series {
 
     /// Returns the timestamp of the newest sample before a timestamp.
     pub fn timestamp_before(&self, timestamp: u64) -> Option<u64> {
-        Finder::new(&self.samples).before(timestamp).map(|sample| sample.timestamp)
+        Finder::new(&self.samples).before(timestamp, |_| true).map(|sample| sample.timestamp)
     }
 
     /// Applies the edit of a rule to its destination. It uses no rule, no IGNORE and no duplicate policy.
-    /// It adds no sample that is older than the retention. It fails only if a timestamp is too high.
+    /// It also writes expired samples. It fails only if a timestamp is too high.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Error> {
         match edit {
-            Edit::Upsert(sample) if sample.timestamp < self.samples.floor() => self.samples.replace_expired(*sample),
             Edit::Upsert(sample) => {
                 check(sample.timestamp <= TIMESTAMP_MAX)?;
-                self.samples.upsert(*sample, |_| Ok(sample.value))?;
-                self.expire();
+                self.upsert(*sample, |_| Ok(sample.value))?;
             }
             Edit::Delete(span) => _ = self.remove(span),
         }
@@ -189,7 +188,6 @@ impl Series {
 
     pub fn set_source(&mut self, key: Option<&[u8]>) {
         self.source = key.map(Arc::from);
-        self.expire();
     }
 
     pub fn rules(&self) -> &[Rule] {
@@ -207,7 +205,6 @@ impl Series {
         }
         self.rules.reserve_exact(1);
         self.rules.push(Rule::new(destination, aggregator, buckets));
-        self.expire();
         Ok(())
     }
 
@@ -221,7 +218,6 @@ impl Series {
     /// Removes the rules whose destination fails a test. It gets them in their order.
     pub fn retain_rules(&mut self, mut test: impl FnMut(&[u8]) -> bool) {
         self.rules.retain(|rule| test(rule.destination()));
-        self.expire();
     }
 
     /// Gives a rule a new destination, and removes another rule for that key. Returns false if `old` has no rule.
@@ -238,11 +234,29 @@ impl Series {
 
     fn remove(&mut self, span: &RangeInclusive<u64>) -> usize {
         let count = self.samples.delete(span);
-        self.expire();
+        self.update_floor();
         count
     }
 
-    pub(crate) fn expire(&mut self) {
-        self.samples.expire(self.settings.retention_ms, !self.rules.is_empty() || self.source.is_some());
+    fn upsert(&mut self, sample: Sample, resolve: impl FnOnce(f64) -> Result<f64, Error>) -> Result<(), Error> {
+        let old_count = self.samples.stored_count();
+        self.samples.upsert(sample, resolve)?;
+        if self.samples.stored_count() > old_count {
+            self.after_insert();
+        }
+        Ok(())
+    }
+
+    fn after_insert(&mut self) {
+        if self.settings.retention_ms > 0 {
+            self.update_floor();
+            drop_expired(&mut self.samples, &self.settings);
+        }
+    }
+
+    /// Lets the samples expire that are older than the retention, and shows the others.
+    pub(crate) fn update_floor(&mut self) {
+        let newest = self.newest().filter(|_| self.settings.retention_ms > 0);
+        self.samples.set_floor(newest.map_or(0, |newest| newest.timestamp.saturating_sub(self.settings.retention_ms)));
     }
 }

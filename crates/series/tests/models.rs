@@ -114,8 +114,10 @@ fn a_series_equals_a_sorted_map() {
             let action = random.below(3000);
             if action == 0 {
                 let retention_ms = random.pick(&[0, 4000, 20_000]);
+                forget_dropped(&series, &mut model);
                 series.alter(Settings { retention_ms, ..series.settings().clone() }).unwrap();
             } else if action < 8 {
+                forget_dropped(&series, &mut model);
                 let to = earlier + random.pick(&[0, 30, 30, 900, 9000]);
                 assert_eq!(
                     series.delete(earlier, to).unwrap().sample_count,
@@ -132,15 +134,34 @@ fn a_series_equals_a_sorted_map() {
                     model.entry(timestamp).or_insert(value.to_bits());
                 }
             }
-            if let (Some((&newest, _)), age @ 1..) = (model.last_key_value(), series.settings().retention_ms) {
-                model.extract_if(..newest.saturating_sub(age), |_, _| true).count();
-            }
             if step % 500 == 0 {
-                check_against(&series, &model, &mut random);
+                check_against(&series, &shown(&series, &model), &mut random);
                 series = rebuild(&series.head(), &parts_of(&series)).unwrap();
             }
         }
     }
+}
+
+/// Returns the samples of a model that have not expired.
+fn shown(series: &Series, model: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
+    match (model.last_key_value(), series.settings().retention_ms) {
+        (Some((newest, _)), age @ 1..) => model.clone().split_off(&newest.saturating_sub(age)),
+        _ => model.clone(),
+    }
+}
+
+/// Checks that a series has dropped only the oldest of its expired samples, and removes these from the model.
+fn forget_dropped(series: &Series, model: &mut BTreeMap<u64, u64>) {
+    let kept = all_bits(&without_retention(series));
+    assert!(kept.len() >= shown(series, model).len());
+    *model = model.split_off(&kept.first().map_or(0, |oldest| oldest.0));
+    assert_eq!(kept, Vec::from_iter(model.clone()));
+}
+
+fn without_retention(series: &Series) -> Series {
+    let mut copy = series.clone();
+    copy.alter(Settings::default()).unwrap();
+    copy
 }
 
 fn check_against(series: &Series, model: &BTreeMap<u64, u64>, random: &mut Random) {
@@ -228,36 +249,29 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
 }
 
 #[test]
-fn the_newest_expired_samples_of_a_source_return_in_each_stored_form() {
+fn each_copy_of_a_series_drops_the_same_expired_samples() {
     let mut random = Random::new();
-    for retention_ms in [20, 300, 9000] {
-        let mut series = Series::new(Settings { retention_ms, ..Settings::default() }).unwrap();
-        series.add_rule(b"sums", Aggregator::Sum, Buckets::new(1, 0).unwrap()).unwrap();
+    for (retention_ms, chunk_bytes) in [(20, 48), (20, 4096), (300, 256), (700, 4096), (9000, 1024)] {
+        let mut series = Series::new(Settings { retention_ms, chunk_bytes, ..Settings::default() }).unwrap();
         let (mut original, mut model) = (series.clone(), BTreeMap::<u64, u64>::new());
-        let floor_of = |model: &BTreeMap<u64, u64>| model.keys().last().map_or(0, |it| it.saturating_sub(retention_ms));
         for step in 1..=9000 {
-            let (newest, floor) = (model.keys().last().copied().unwrap_or(0), floor_of(&model));
-            let visible = floor + random.below(newest - floor + 1);
+            let newest = model.keys().last().copied().unwrap_or(0);
+            let visible = newest - random.below(newest.min(retention_ms) + 1);
             let action = random.below(400);
             if action == 0 {
-                // The model keeps the samples that return if the retention ends.
-                let kept = all_bits(&without_retention(&series));
-                assert!(kept.len() >= model.len().min(500 + model.range(floor..).count()));
-                model = model.split_off(&kept.first().map_or(0, |oldest| oldest.0));
-                assert_eq!(kept, Vec::from_iter(model.clone()));
+                forget_dropped(&series, &mut model);
                 assert_eq!(series.delete(visible, newest).unwrap().sample_count, model.split_off(&visible).len());
                 _ = original.delete(visible, newest).unwrap();
             } else {
                 let timestamp = if action < 9 { visible } else { newest + 1 + u64::from(action == 9) * 10_000 };
                 let value = random.value(retention_ms / 100);
-                assert_eq!(add(&mut series, timestamp, value).len(), add(&mut original, timestamp, value).len());
+                _ = (add(&mut series, timestamp, value), add(&mut original, timestamp, value));
                 model.insert(timestamp, value.to_bits());
             }
-            let floor = floor_of(&model);
             if action == 0 || step % 300 == 0 {
-                assert_eq!(all_bits(&series), Vec::from_iter(model.range(floor..).map(|it| (*it.0, *it.1))));
-                assert_eq!(fields_of(&series, b"key"), fields_of(&original, b"key"));
+                assert_eq!(all_bits(&series), Vec::from_iter(shown(&series, &model)));
                 let fields = fields_of(&series, b"key");
+                assert_eq!(fields, fields_of(&original, b"key"));
                 let copies =
                     [rebuild(&series.head(), &parts_of(&series)).unwrap(), load(&fields, RDB_VERSION).unwrap()];
                 assert!(copies.iter().all(|copy| fields_of(copy, b"key") == fields));
@@ -267,26 +281,36 @@ fn the_newest_expired_samples_of_a_source_return_in_each_stored_form() {
     }
 }
 
-fn without_retention(series: &Series) -> Series {
-    let mut copy = series.clone();
-    copy.alter(Settings::default()).unwrap();
-    copy
+#[test]
+fn a_series_keeps_two_chunks_of_expired_samples() {
+    let mut random = Random::new();
+    // In Redis, a repeated value needs 2 bits, and a random one needs about 67.
+    for (kind, chunk_bytes, counts) in [(0, 4096, 32_768..33_800), (7, 4096, 980..2100), (7, 1 << 16, 15_600..33_000)] {
+        let mut series = Series::new(Settings { retention_ms: 9, chunk_bytes, ..Settings::default() }).unwrap();
+        (0..50_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(kind)));
+        assert!(counts.contains(&without_retention(&series).sample_count()), "{kind} {chunk_bytes}");
+        assert!(series.memory_bytes() < 9 * chunk_bytes as usize / 2, "{}", series.memory_bytes());
+
+        series.apply(&Edit::Upsert(Sample { timestamp: 49_900, value: 0.5 })).unwrap();
+        assert_eq!(series.delete(49_901, TIMESTAMP_MAX).unwrap().sample_count, 99);
+        assert_eq!(series.newest(), Some(Sample { timestamp: 49_900, value: 0.5 }));
+    }
 }
 
 #[test]
-fn a_destination_keeps_as_many_expired_samples_as_a_chunk_of_redis() {
+fn samples_in_the_far_future_can_be_undone_until_they_fill_a_chunk() {
     let mut random = Random::new();
-    for (kind, counts) in [(0, 16_384..=16_384), (7, 490..=600)] {
-        let mut series = Series::new(Settings { retention_ms: 9, ..Settings::default() }).unwrap();
-        series.set_source(Some(b"source"));
-        (0..20_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(kind)));
-        assert!(counts.contains(&(without_retention(&series).sample_count() - 10)));
-        assert!(series.memory_bytes() < 9000, "{}", series.memory_bytes());
+    let mut series = Series::new(Settings { retention_ms: 40_000, ..Settings::default() }).unwrap();
+    (0..60_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(7)));
+    let expected = all_bits(&series);
+    (0..480).for_each(|step| _ = add(&mut series, (1 << 50) + step, random.value(7)));
+    assert_eq!(series.sample_count(), 480);
 
-        series.apply(&Edit::Upsert(Sample { timestamp: 19_900, value: 0.5 })).unwrap();
-        assert_eq!(series.delete(19_901, TIMESTAMP_MAX).unwrap().sample_count, 10);
-        assert_eq!(series.newest(), Some(Sample { timestamp: 19_900, value: 0.5 }));
-    }
+    let mut undone = series.clone();
+    assert_eq!(undone.delete(1 << 50, TIMESTAMP_MAX).unwrap().sample_count, 480);
+    assert_eq!(all_bits(&undone), expected);
+    (480..1100).for_each(|step| _ = add(&mut series, (1 << 50) + step, random.value(7)));
+    assert!(series.memory_bytes() < 25_000, "{}", series.memory_bytes());
 }
 
 #[test]
@@ -341,7 +365,8 @@ fn memory_follows_the_content() {
     let mut counter = series_of((0..50_000).map(|step| (1000 * step, (50 * step + random.below(8)) as f64)));
     assert!((25_000..40_000).contains(&counter.memory_bytes()), "{}", counter.memory_bytes());
     counter.alter(Settings { retention_ms: 1000, ..Settings::default() }).unwrap();
-    assert!(counter.memory_bytes() < 1100);
+    (50_000..50_512).for_each(|step| _ = add(&mut counter, 1000 * step, (50 * step + random.below(8)) as f64));
+    assert!(counter.memory_bytes() < 6000, "{}", counter.memory_bytes());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Deletes samples, and corrects the destinations of their rules.
 
-use cairn_series::{Aggregator, Error, Rule, Series};
+use cairn_series::{Aggregator, Error, Rule};
 
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -33,33 +33,31 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Returns the number of deleted samples. If Redis can give a rule another state, its replicas get a full sync.
-/// The README of `cairn-series` lists these cases.
+/// Returns the number of deleted samples.
 fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) -> Result<usize, ReplyError> {
-    let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
     let (series, mut is_valid) = (find(cx, key)?, valid.destination_test());
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
     let old_newest = series.newest().map(|newest| newest.timestamp);
-    // If expired samples return, Redis can differ, because it has kept a different number of them.
-    let oldest_timestamps = |cx: &mut Cx<'_>| -> Vec<_> {
-        let keys = old_rules.first().map(|_| key).into_iter().chain(old_rules.iter().map(Rule::destination));
-        keys.map(|key| peek(cx, key).and_then(Series::oldest).map_or(u64::MAX, |oldest| oldest.timestamp)).collect()
-    };
-    let old_oldest = oldest_timestamps(cx);
     let outcome = Operation::Delete(from, to).run(cx, key)?;
-    let mut differs = false;
-    for old in &old_rules {
-        // If its open bucket has lost all samples, Redis opens the newest bucket of the destination.
-        let (open, first) =
-            (find(cx, key)?.rule(old.destination()).and_then(open_bucket), old.buckets().around(from).start);
-        let finished = peek(cx, old.destination()).and_then(|destination| destination.timestamp_before(first));
-        differs |= open != open_bucket(old) && open != Some(first) && open != finished;
-        differs |= old.latest().is_none() && old_newest.is_some();
-        differs |= old.aggregator() == Aggregator::TimeWeightedAverage && Some(from) <= old_newest;
-    }
-    links::apply_changes(cx, key, outcome.changes, false)?;
-    if differs || oldest_timestamps(cx).iter().zip(&old_oldest).any(|(new, old)| new < old) {
+    if old_newest.is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, from, newest))) {
+        // Replicas with Redis get a full sync.
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
+    links::apply_changes(cx, key, outcome.changes, false)?;
     Ok(outcome.deleted_count)
+}
+
+/// Returns true if a delete can give a rule another state in Redis. The README of `cairn-series` lists these cases.
+/// The source already shows the delete, and the destination does not.
+fn may_differ_in_redis(cx: &mut Cx<'_>, key: &[u8], old_rule: &Rule, from: u64, old_newest: u64) -> bool {
+    let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
+    let is_first_write = old_rule.latest().is_none();
+    if is_first_write || (old_rule.aggregator() == Aggregator::TimeWeightedAverage && from <= old_newest) {
+        return true;
+    }
+    let open = peek(cx, key).and_then(|source| open_bucket(source.rule(old_rule.destination())?));
+    // If its open bucket has lost all samples, Redis opens the newest bucket of the destination.
+    let first_changed = old_rule.buckets().around(from).start;
+    let last_unchanged = peek(cx, old_rule.destination()).and_then(|it| it.timestamp_before(first_changed));
+    ![open_bucket(old_rule), Some(first_changed), last_unchanged].contains(&open)
 }

@@ -11,7 +11,7 @@
 use cairn_series::{Added, Aggregator, Buckets, Change, DuplicatePolicy, Edit, Error, Sample, Series};
 use smallvec::SmallVec;
 
-use super::MISSING;
+use super::{MISSING, peek};
 use crate::base::number::{DecimalText, parse_u64};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -135,12 +135,29 @@ impl<'a> Operation<'a> {
 
     /// Changes the key and gives the log its effect. Replicas get nothing.
     pub fn run(&self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Outcome, ReplyError> {
-        let outcome = self.run_unlogged(cx, key)?;
+        let outcome = match self {
+            Operation::Delete(..) | Operation::Apply(Edit::Delete(_)) => {
+                watch_returning_samples(cx, key, |cx| self.run_unlogged(cx, key))?
+            }
+            _ => self.run_unlogged(cx, key)?,
+        };
         if outcome.ignored.is_none() && cx.keyspace.pending_effects.are_needed() {
             self.with_words(|words| log(cx, "TS._EDIT", key, words));
         }
         Ok(outcome)
     }
+}
+
+/// Runs a change that can show expired samples again. If it does, replicas with Redis get a full sync, because they
+/// have kept a different number of them.
+pub(super) fn watch_returning_samples<T>(cx: &mut Cx<'_>, key: &[u8], change: impl FnOnce(&mut Cx<'_>) -> T) -> T {
+    let oldest = |cx: &mut Cx<'_>| peek(cx, key).and_then(Series::oldest).map_or(u64::MAX, |oldest| oldest.timestamp);
+    let old_oldest = oldest(cx);
+    let result = change(cx);
+    if oldest(cx) < old_oldest {
+        cx.engine().on_newer_write(Feature::OwnWrites);
+    }
+    result
 }
 
 /// Gives the log an effect in place of the running command.

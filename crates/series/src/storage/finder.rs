@@ -21,29 +21,26 @@ impl<'a> Finder<'a> {
     }
 
     pub(crate) fn first(&mut self) -> Option<Sample> {
-        self.load(0).iter().next()
+        self.load(self.samples.shown_chunk_of(0)).iter().next()
     }
 
-    /// Returns the newest sample before the timestamp.
-    pub(crate) fn before(&mut self, timestamp: u64) -> Option<Sample> {
-        (0..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {
+    /// Returns the newest sample before the timestamp whose value passes a test.
+    pub(crate) fn before(&mut self, timestamp: u64, test: impl Fn(f64) -> bool) -> Option<Sample> {
+        (self.samples.shown_chunk_of(0)..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {
             let run = self.load(chunk);
-            run.timestamps.partition_point(|other| *other < timestamp).checked_sub(1).map(|index| run.get(index))
+            let end = run.timestamps.partition_point(|other| *other < timestamp);
+            run.values[..end].iter().rposition(|value| test(*value)).map(|index| run.get(index))
         })
     }
 
     /// Returns the newest sample before the timestamp whose value is not NaN.
     pub(crate) fn number_before(&mut self, timestamp: u64) -> Option<Sample> {
-        (0..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {
-            let run = self.load(chunk);
-            let end = run.timestamps.partition_point(|other| *other < timestamp);
-            run.values[..end].iter().rposition(|value| !value.is_nan()).map(|index| run.get(index))
-        })
+        self.before(timestamp, |value| !value.is_nan())
     }
 
     /// Returns the oldest sample at or after the timestamp whose value is not NaN.
     pub(crate) fn number_from(&mut self, timestamp: u64) -> Option<Sample> {
-        (self.samples.chunk_of(timestamp)..=self.samples.blocks().len()).find_map(|chunk| {
+        (self.samples.shown_chunk_of(timestamp)..=self.samples.blocks().len()).find_map(|chunk| {
             let run = self.load(chunk);
             let start = run.timestamps.partition_point(|other| *other < timestamp);
             run.values[start..].iter().position(|value| !value.is_nan()).map(|offset| run.get(start + offset))

@@ -2,21 +2,19 @@
 //!
 //! - Timestamps ascend through all chunks.
 //! - The tail has the newest sample. It is empty only if there are no samples.
-//! - Samples before the *floor* have expired. Only the first block can still hold some, and no method shows them.
-//! - If expired samples are kept, each one goes to [`Expired`] when it leaves its chunk.
+//! - Samples before the *floor* have expired. Reads do not show them, but they stay until `retention.rs` drops them.
 
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::block::BLOCK_MAX;
-use super::expired::{Expired, KEPT_MAX};
 use super::{Block, Run};
 use crate::{Direction, Error, Sample, TIMESTAMP_MAX, check};
 
 /// Limit for the number of samples in the tail.
 pub(crate) const TAIL_MAX: usize = 32;
 
-/// A block or the tail. The numbers of the first block can include expired samples.
+/// A block or the tail. Its numbers include expired samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkInfo {
     pub first_timestamp: u64,
@@ -30,8 +28,6 @@ pub(crate) struct Samples {
     blocks: VecDeque<Block>,
     tail: Vec<Sample>,
     floor: u64,
-    /// `None` if expired samples are dropped.
-    expired: Option<Box<Expired>>,
     /// Sums over all blocks.
     sealed_count: usize,
     sealed_bytes: usize,
@@ -46,28 +42,44 @@ impl Samples {
         self.floor
     }
 
+    pub(crate) fn set_floor(&mut self, floor: u64) {
+        assert!(floor <= self.last().map_or(0, |newest| newest.timestamp));
+        self.floor = floor;
+    }
+
     /// Returns a span that contains all samples. If samples have expired, it can begin before the oldest sample.
     pub(crate) fn span(&self) -> Option<RangeInclusive<u64>> {
         let last = self.last()?.timestamp;
-        Some(self.blocks.front().map_or(self.tail[0].timestamp, |block| block.first.max(self.floor))..=last)
+        Some(self.blocks.front().map_or(self.tail[0].timestamp, |block| block.first).max(self.floor)..=last)
     }
 
     pub(crate) fn len(&self) -> usize {
-        let partly_expired = self.blocks.front().filter(|block| block.first < self.floor);
-        self.sealed_count + self.tail.len() - partly_expired.map_or(0, |block| block.count - self.decoded(0).len())
+        self.stored_count() - self.count_before(self.floor)
+    }
+
+    /// Includes expired samples.
+    pub(crate) fn stored_count(&self) -> usize {
+        self.sealed_count + self.tail.len()
+    }
+
+    /// Returns the number of samples before a timestamp, expired or not. Decodes at most one block.
+    pub(super) fn count_before(&self, timestamp: u64) -> usize {
+        let chunk = self.chunk_of(timestamp);
+        let in_chunk = match self.blocks.get(chunk) {
+            Some(block) if block.first >= timestamp => 0,
+            _ => self.stored_run(chunk).timestamps.partition_point(|other| *other < timestamp),
+        };
+        in_chunk + self.blocks.range(..chunk).map(|block| block.count).sum::<usize>()
     }
 
     /// Returns a number that is at least the number of samples in a span.
     pub(crate) fn count_bound(&self, from: u64, to: u64) -> usize {
-        let chunk_count = (self.chunk_of(to) + 1).saturating_sub(self.chunk_of(from));
-        (self.sealed_count + self.tail.len()).min(chunk_count * BLOCK_MAX)
+        let chunk_count = (self.chunk_of(to) + 1).saturating_sub(self.shown_chunk_of(from));
+        self.stored_count().min(chunk_count * BLOCK_MAX)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.expired.as_deref().map_or(0, Expired::memory_bytes)
-            + self.sealed_bytes
-            + self.blocks.capacity() * size_of::<Block>()
-            + self.tail.capacity() * size_of::<Sample>()
+        self.sealed_bytes + self.blocks.capacity() * size_of::<Block>() + self.tail.capacity() * size_of::<Sample>()
     }
 
     pub(crate) fn blocks(&self) -> &VecDeque<Block> {
@@ -112,7 +124,7 @@ impl Samples {
             }
             if timestamps.is_empty() { ControlFlow::Continue(()) } else { visit(timestamps, values) }
         };
-        let mut chunks = self.chunk_of(*span.start())..=self.chunk_of(*span.end());
+        let mut chunks = self.shown_chunk_of(*span.start())..=self.chunk_of(*span.end());
         match direction {
             Direction::Forward => chunks.try_for_each(&mut visit_chunk),
             Direction::Reverse => chunks.rev().try_for_each(&mut visit_chunk),
@@ -129,19 +141,15 @@ impl Samples {
         self.tail.push(sample);
     }
 
-    /// Inserts a sample that has not expired. If its timestamp has a value, `resolve` turns it into the new value.
+    /// Inserts a sample. If its timestamp has a value, `resolve` turns it into the new value.
     pub(crate) fn upsert(
         &mut self,
         sample: Sample,
         resolve: impl FnOnce(f64) -> Result<f64, Error>,
     ) -> Result<(), Error> {
-        assert!(sample.timestamp >= self.floor);
         let chunk = self.chunk_of(sample.timestamp);
-        if chunk == 0 {
-            self.clean_first_block();
-        }
         if chunk < self.blocks.len() {
-            let mut run = self.decoded(chunk);
+            let mut run = self.stored_run(chunk);
             match run.timestamps.binary_search(&sample.timestamp) {
                 Ok(index) => run.values[index] = resolve(run.values[index])?,
                 Err(index) => {
@@ -164,12 +172,8 @@ impl Samples {
         Ok(())
     }
 
-    /// Removes the samples of a span, and returns the number of those that have not expired.
+    /// Removes the samples of a span, expired or not, and returns their number. The caller then sets the floor.
     pub(crate) fn delete(&mut self, span: &RangeInclusive<u64>) -> usize {
-        self.clean_first_block();
-        if *span.start() < self.floor {
-            self.change_expired(|run| run.remove(run.indexes(span)));
-        }
         let old_length = self.tail.len();
         self.tail.retain(|sample| !span.contains(&sample.timestamp));
         let mut count = old_length - self.tail.len();
@@ -186,126 +190,35 @@ impl Samples {
         }
 
         if let (None, Some(chunk)) = (self.last(), self.blocks.len().checked_sub(1)) {
-            let mut run = self.decoded(chunk);
+            let mut run = self.stored_run(chunk);
             self.tail.extend(run.pop());
             self.replace(chunk, &run);
         }
         count
     }
 
-    /// Lets all samples expire that are more than `retention_ms` older than the newest sample. 0 means no limit.
-    /// With `keeps_expired`, the newest expired samples return when they are no longer too old.
-    pub(crate) fn expire(&mut self, retention_ms: u64, keeps_expired: bool) {
-        let floor_of = |newest: Option<Sample>| {
-            newest.filter(|_| retention_ms > 0).map_or(0, |newest| newest.timestamp.saturating_sub(retention_ms))
-        };
-        if floor_of(self.last()) < self.floor {
-            self.show_expired();
-        }
-        if self.expired.is_some() != (keeps_expired && retention_ms > 0) {
-            // Which samples are kept must not depend on the end of the first block.
-            self.clean_first_block();
-            self.expired = self.expired.is_none().then(Box::default);
-        }
-        self.floor = floor_of(self.last());
-        if self.floor == 0 {
-            return;
-        }
-        if self.blocks.front().is_some_and(|block| block.last < self.floor) {
-            self.expire_blocks(self.chunk_of(self.floor));
-        }
-        if self.blocks.is_empty() {
-            let old = self.tail.drain(..self.tail.partition_point(|sample| sample.timestamp < self.floor));
-            if let Some(expired) = &mut self.expired {
-                expired.extend(old);
-            }
-        }
-    }
-
-    /// Puts the kept samples back into the chunks, and sets the floor to 0. Other expired samples are dropped.
-    pub(crate) fn show_expired(&mut self) {
-        self.clean_first_block();
-        self.floor = 0;
-        let mut run = self.expired.as_deref_mut().map(std::mem::take).unwrap_or_default().kept();
-        if self.tail.is_empty() {
-            self.tail.extend(run.pop());
-        }
-        self.insert_run(0, &run);
-    }
-
-    /// Returns the kept samples that have left their chunks.
-    pub(crate) fn expired_blocks(&self) -> Vec<Block> {
-        let run = self.expired.as_deref().map(Expired::kept).unwrap_or_default();
-        let parts = run.timestamps.chunks(BLOCK_MAX).zip(run.values.chunks(BLOCK_MAX));
-        parts.map(|(timestamps, values)| Block::new(timestamps, values)).collect()
-    }
-
-    /// Loads one block from [`Samples::expired_blocks`]. Call it in their order, and before `load_blocks`.
-    pub(crate) fn load_expired(&mut self, block: &Block) -> Result<(), Error> {
-        let expired = self.expired.as_mut().ok_or(Error::Invalid)?;
-        check(expired.last_timestamp() < Some(block.first) && block.last < self.floor)?;
-        let mut run = Run::default();
-        block.decode(&mut run);
-        expired.extend(run.iter());
-        Ok(())
-    }
-
-    /// Gives a kept sample a new value. Changes nothing if no kept sample has this timestamp.
-    pub(crate) fn replace_expired(&mut self, sample: Sample) {
-        self.change_expired(|run| {
-            if let Ok(index) = run.timestamps.binary_search(&sample.timestamp) {
-                run.values[index] = sample.value;
-            }
-        });
-    }
-
-    fn change_expired(&mut self, change: impl FnOnce(&mut Run)) {
-        self.clean_first_block();
-        if let Some(expired) = self.expired.as_deref_mut() {
-            let mut run = expired.kept();
-            change(&mut run);
-            *expired = Expired::of(&run);
-        }
-    }
-
-    /// Removes the first blocks, whose samples have all expired.
-    fn expire_blocks(&mut self, end: usize) {
-        if let Some(expired) = &mut self.expired {
-            let (mut start, mut count, mut run) = (end, 0, Run::default());
-            while start > 0 && count < KEPT_MAX {
-                start -= 1;
-                count += self.blocks[start].count;
-            }
-            self.blocks.range(start..end).for_each(|block| block.decode(&mut run));
-            expired.extend(run.iter());
+    /// Removes the oldest samples, which must have expired.
+    pub(super) fn remove_oldest(&mut self, mut count: usize) {
+        debug_assert!(count <= self.count_before(self.floor));
+        let mut end = 0;
+        while let Some(rest) = self.blocks.get(end).and_then(|block| count.checked_sub(block.count)) {
+            (end, count) = (end + 1, rest);
         }
         self.remove_blocks(0..end);
-    }
-
-    /// Takes the expired samples out of the first block. Must be called before this block is decoded for a change.
-    fn clean_first_block(&mut self) {
-        if let Some(block) = self.blocks.front().filter(|block| block.first < self.floor) {
-            let mut run = Run::default();
-            block.decode(&mut run);
-            self.take_expired(&mut run);
+        if self.blocks.is_empty() {
+            self.tail.drain(..count);
+        } else if count > 0 {
+            let mut run = self.stored_run(0);
+            run.remove(0..count);
             self.replace(0, &run);
         }
     }
 
-    /// Like [`Samples::remove_expired`], for a run that replaces its chunks.
-    fn take_expired(&mut self, run: &mut Run) {
-        if let Some(expired) = &mut self.expired {
-            expired.extend(run.iter().take_while(|sample| sample.timestamp < self.floor));
-        }
-        self.remove_expired(run);
-    }
-
     /// Inserts blocks between the other blocks and the tail. If they do not fit there, nothing changes.
     pub(crate) fn load_blocks(&mut self, blocks: Vec<Block>) -> Result<(), Error> {
-        let mut previous =
-            self.blocks.back().map(|block| block.last).or_else(|| self.expired.as_ref()?.last_timestamp());
+        let mut previous = self.blocks.back().map(|block| block.last);
         for block in &blocks {
-            check(previous.is_none_or(|previous| previous < block.first) && block.last >= self.floor)?;
+            check(previous.is_none_or(|previous| previous < block.first))?;
             check(self.tail.first().is_some_and(|sample| block.last < sample.timestamp))?;
             previous = Some(block.last);
         }
@@ -318,25 +231,31 @@ impl Samples {
         self.blocks.partition_point(|block| block.last < timestamp)
     }
 
-    /// Replaces the content of `run` with the samples of a chunk.
-    pub(super) fn decode(&self, chunk: usize, run: &mut Run) {
-        run.clear();
-        match self.blocks.get(chunk) {
-            Some(block) => block.decode(run),
-            None => run.extend(&self.tail),
-        }
-        self.remove_expired(run);
+    /// Like [`Samples::chunk_of`], but skips the chunks whose samples have all expired.
+    pub(super) fn shown_chunk_of(&self, timestamp: u64) -> usize {
+        self.chunk_of(timestamp.max(self.floor))
     }
 
-    fn decoded(&self, chunk: usize) -> Run {
+    /// Replaces the content of `run` with the samples of a chunk that have not expired.
+    pub(super) fn decode(&self, chunk: usize, run: &mut Run) {
+        run.clear();
+        self.append_chunk(chunk, run);
+        if run.timestamps.first().is_some_and(|first| *first < self.floor) {
+            run.remove(0..run.timestamps.partition_point(|timestamp| *timestamp < self.floor));
+        }
+    }
+
+    /// Returns the samples of a chunk, expired or not.
+    pub(super) fn stored_run(&self, chunk: usize) -> Run {
         let mut run = Run::default();
-        self.decode(chunk, &mut run);
+        self.append_chunk(chunk, &mut run);
         run
     }
 
-    fn remove_expired(&self, run: &mut Run) {
-        if run.timestamps.first().is_some_and(|first| *first < self.floor) {
-            run.remove(0..run.timestamps.partition_point(|timestamp| *timestamp < self.floor));
+    fn append_chunk(&self, chunk: usize, run: &mut Run) {
+        match self.blocks.get(chunk) {
+            Some(block) => block.decode(run),
+            None => run.extend(&self.tail),
         }
     }
 
@@ -351,13 +270,12 @@ impl Samples {
         let mut run = Run { timestamps: Vec::with_capacity(count), values: Vec::with_capacity(count) };
         self.blocks.range(start..).for_each(|block| block.decode(&mut run));
         run.extend(&self.tail);
-        self.take_expired(&mut run);
         self.remove_blocks(start..self.blocks.len());
         self.insert_run(start, &run);
     }
 
     fn delete_in_block(&mut self, chunk: usize, span: &RangeInclusive<u64>) -> usize {
-        let mut run = self.decoded(chunk);
+        let mut run = self.stored_run(chunk);
         let indexes = run.indexes(span);
         let count = indexes.len();
         if count > 0 {

@@ -3,8 +3,7 @@
 //! The head alone gives a valid series with the newest samples. It stays valid while parts add older samples.
 //!
 //! ```text
-//! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample;
-//!       blocks with the expired samples that can return, each after its length
+//! head  version (1 byte), description, number of samples in the tail, timestamp and value of each such sample
 //!       The description is that of `rdb.rs` in version 9. It counts only the samples in the tail.
 //!       An integer is a varint, a double has 8 little-endian bytes, and a text follows its length.
 //! part  one or more blocks, each after its length
@@ -35,7 +34,6 @@ impl Series {
         write_description(self, tail.len(), out);
         out(Field::Integer(tail.len() as u64));
         tail.iter().flat_map(|sample| [Field::Integer(sample.timestamp), Field::Double(sample.value)]).for_each(out);
-        self.samples.expired_blocks().iter().for_each(|block| put_text(&mut head, block.bytes()));
         head
     }
 
@@ -48,11 +46,9 @@ impl Series {
         for _ in 0..count {
             loader.push(Sample { timestamp: head.integer()?, value: head.double()? })?;
         }
+        check(head.rest.is_empty())?;
         series.samples = loader.finish();
-        series.expire();
-        while !head.rest.is_empty() {
-            series.samples.load_expired(&Block::from_bytes(take_text(&mut head.rest)?)?)?;
-        }
+        series.update_floor();
         Ok(series)
     }
 

@@ -47,8 +47,8 @@ pub struct RdbWriter {
 impl RdbWriter {
     /// Writes the fields that come before the chunks.
     pub fn start(mut series: Series, key: &[u8], out: &mut dyn FnMut(Field<'_>)) -> Self {
-        // As in Redis, the chunks also have the expired samples that can return.
-        series.samples.show_expired();
+        // As in Redis, the chunks also have the expired samples.
+        series.samples.set_floor(0);
         let sample_bytes = match series.settings.encoding {
             Encoding::Compressed => COMPRESSED_SAMPLE_BYTES,
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
@@ -116,7 +116,7 @@ impl Series {
             }
         }
         series.samples = loader.finish();
-        series.expire();
+        series.update_floor();
         Ok(series)
     }
 }
