@@ -29,7 +29,7 @@ use crate::support::{
 
 pub use commands::any_command;
 use commands::{random_command, subscriber_command};
-use equivalence::{QueuedCommands, are_equivalent};
+use equivalence::{QueuedCommands, are_equivalent, without_script};
 use events::EventListener;
 pub use newer_peers::{newer_command, redis_8_data_command};
 use subscriber::Subscriber;
@@ -230,9 +230,20 @@ impl Pair {
             || are_equivalent(command, &tested.0, &oracle.0, &self.queued)
             || self.have_same_distances(command, &tested.0, &oracle.0);
         self.queued.update(command, &oracle.0);
-        (!is_same).then(|| {
-            format!("{}\n    tested {}\n    oracle {}", format_command(command), escape(&tested.1), escape(&oracle.1))
-        })
+        if is_same {
+            return self.compare_sorted_list(without_script(command));
+        }
+        let (tested, oracle) = (escape(&tested.1), escape(&oracle.1));
+        Some(format!("{}\n    tested {tested}\n    oracle {oracle}", format_command(command)))
+    }
+
+    /// Compares the list that a SORT has stored, and then removes its empty elements. They come from a GET of a missing
+    /// key, and the oracle would refuse them as the weights of a later SORT.
+    fn compare_sorted_list(&mut self, command: &[Vec<u8>]) -> Option<String> {
+        let is_store = |pair: &&[Vec<u8>]| pair[0].eq_ignore_ascii_case(b"STORE");
+        let key = &command.windows(2).rfind(is_store).filter(|_| command[0].eq_ignore_ascii_case(b"SORT"))?[1];
+        let call = |name: &str, last: &str| [name.into(), key.clone(), b"0".to_vec(), last.into()];
+        self.compare(&call("LRANGE", "-1")).or_else(|| self.compare(&call("LREM", "")))
     }
 
     /// Returns true if both servers found places with the same distances. If several places have the same distance,
