@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 
 use super::ToolStatus;
+use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
@@ -111,14 +112,14 @@ impl CheckReport {
     }
 }
 
-pub fn run(arguments: &CheckArguments) -> Result<ToolStatus, String> {
-    let path = find_log_directory(&arguments.directory).map_err(|error| error.to_string())?;
+pub fn run(arguments: &CheckArguments) -> Result<ToolStatus, ToolError> {
+    let path = find_log_directory(&arguments.directory)?;
     let mode = match (arguments.repair, arguments.drop_damaged) {
         (_, true) => CheckMode::DropDamaged,
         (true, false) => CheckMode::Repair,
         (false, false) => CheckMode::ReadOnly,
     };
-    let report = check(&path, mode, &progress_bar("Checking", 0)).map_err(|error| error.to_string())?;
+    let report = check(&path, mode, &progress_bar("Checking", 0))?;
     for problem in &report.problems {
         println!("{}", one_line(&problem.text));
     }
@@ -192,7 +193,7 @@ fn check_journal(journal: &RecoveredJournal, repair: bool, report: &mut CheckRep
     }
 }
 
-/// Reads and replays the history of a slot. Returns an error if the slot is damaged.
+/// Reads and replays the history of a slot. If the slot is damaged, returns the text for the report.
 fn check_slot(
     offline_log: &OfflineLog,
     slot: SlotId,

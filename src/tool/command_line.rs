@@ -7,7 +7,6 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
-use super::error::ToolError;
 use super::{ToolStatus, backup, check, cluster, doctor, export, help_files, import, log, restore};
 use crate::base::quoting::{OneLineWriter, one_line};
 use crate::base::{process, timestamp, version};
@@ -62,18 +61,18 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
         .without_time()
         .init();
     let status = match &arguments.command {
-        ToolCommand::Check(arguments) => check::run(arguments).map_err(ToolError::Other),
-        ToolCommand::Log(arguments) => log::run(arguments).map_err(ToolError::Other),
+        ToolCommand::Check(arguments) => check::run(arguments),
+        ToolCommand::Log(arguments) => log::run(arguments),
         ToolCommand::Backup(arguments) => backup::run(arguments),
         ToolCommand::Restore(arguments) => restore::run(arguments),
         // The reason may quote a command of the imported file.
-        ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| (*one_line(&reason)).into()),
-        ToolCommand::Export(arguments) => export::run(arguments).map_err(ToolError::Other),
+        ToolCommand::Import(arguments) => {
+            import::run(arguments).map_err(|error| (*one_line(&error.to_string())).into())
+        }
+        ToolCommand::Export(arguments) => export::run(arguments),
         ToolCommand::Cluster(arguments) => cluster::run(arguments),
         ToolCommand::Doctor(arguments) => Ok(doctor::run(arguments)),
-        ToolCommand::HelpFiles(arguments) => {
-            help_files::run(arguments, ToolArguments::command()).map_err(ToolError::Other)
-        }
+        ToolCommand::HelpFiles(arguments) => help_files::run(arguments, ToolArguments::command()),
     };
     status.map_or_else(
         |error| {

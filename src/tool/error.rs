@@ -1,6 +1,9 @@
 //! Why a command of the tool, or a request of the page, has failed.
 
+use std::path::{Path, PathBuf};
 use std::{fmt, io};
+
+use crate::persistence::offline_log::OfflineLogError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolError {
@@ -10,6 +13,8 @@ pub enum ToolError {
     Connection { address: String, kind: io::ErrorKind, text: String },
     /// The address is the `metrics-port` of a server.
     PagePort { address: String },
+    /// A file or a directory cannot be read or written, or has the wrong content.
+    File { path: PathBuf, text: String },
     /// An error, and a further line that says what follows from it.
     Noted { cause: Box<ToolError>, note: String },
     /// A reason that no caller tells apart from other reasons.
@@ -21,6 +26,10 @@ impl ToolError {
         ToolError::Connection { address: address.into(), kind: error.kind(), text: error.to_string() }
     }
 
+    pub fn file(path: &Path, reason: impl fmt::Display) -> ToolError {
+        ToolError::File { path: path.into(), text: reason.to_string() }
+    }
+
     pub fn with_note(self, note: impl Into<String>) -> ToolError {
         ToolError::Noted { cause: Box::new(self), note: note.into() }
     }
@@ -30,7 +39,10 @@ impl ToolError {
         match self {
             ToolError::Reply { text, .. } => text,
             ToolError::Noted { cause, .. } => cause.reply(),
-            ToolError::Connection { .. } | ToolError::PagePort { .. } | ToolError::Other(_) => "",
+            ToolError::Connection { .. }
+            | ToolError::PagePort { .. }
+            | ToolError::File { .. }
+            | ToolError::Other(_) => "",
         }
     }
 
@@ -58,9 +70,16 @@ impl fmt::Display for ToolError {
             ToolError::PagePort { address } => {
                 write!(out, "{address} is the port of a web page. Name the port for clients, such as 6379 or 7001")
             }
+            ToolError::File { path, text } => write!(out, "{}: {text}", path.display()),
             ToolError::Noted { cause, note } => write!(out, "{cause}\n{note}"),
             ToolError::Other(reason) => out.write_str(reason),
         }
+    }
+}
+
+impl From<OfflineLogError> for ToolError {
+    fn from(error: OfflineLogError) -> ToolError {
+        ToolError::Other(error.to_string())
     }
 }
 

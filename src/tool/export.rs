@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use cairn_search::{Definitions, Item};
 
 use super::ToolStatus;
+use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::quoting::{one_line, quote};
 use crate::engine::script::ScriptEngine;
@@ -58,21 +59,24 @@ enum Peer {
     ValkeyJson,
 }
 
-pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
+pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
     let rdb = &arguments.rdb;
-    if rdb.try_exists().map_err(|error| format!("{}: {error}", rdb.display()))? {
-        return Err(format!("{} already exists", rdb.display()));
+    let failed = |error: std::io::Error| ToolError::file(rdb, error);
+    if rdb.try_exists().map_err(failed)? {
+        return Err(format!("{} already exists", rdb.display()).into());
     }
-    let path = find_log_directory(&arguments.directory).map_err(|error| error.to_string())?;
-    let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;
+    let path = find_log_directory(&arguments.directory)?;
+    let offline_log = OfflineLog::open(&path, RecoveryMode::Check)?;
     if let Err(error) = &offline_log.journal {
-        return Err(format!("{}: the journal cannot be read, and every slot can be affected: {error}", path.display()));
+        return Err(ToolError::file(
+            &path,
+            format!("the journal cannot be read, and every slot can be affected: {error}"),
+        ));
     }
-    let failed = |error: std::io::Error| format!("{}: {error}", rdb.display());
     let mut missing = Vec::new();
     if let Err(reason) = &offline_log.functions {
         if !arguments.partial {
-            return Err(format!("{}\nNothing was written. --partial leaves out the functions.", one_line(reason)));
+            return Err(nothing_written(&one_line(reason), "leaves out the functions"));
         }
         missing.push(reason.clone());
     }
@@ -135,9 +139,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
         Err(error) => {
             file.discard();
             return Err(match error {
-                SnapshotSlotError::Damaged(reason) => {
-                    format!("{reason}\nNothing was written. --partial leaves out damaged slots.")
-                }
+                SnapshotSlotError::Damaged(reason) => nothing_written(&reason, "leaves out damaged slots"),
                 SnapshotSlotError::File(error) => failed(error),
             });
         }
@@ -145,7 +147,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     unfit.append(&mut file.writer().left_out);
     if !unfit.is_empty() && !arguments.partial {
         file.discard();
-        return Err(format!("{}\nNothing was written. --partial leaves these out.", unfit.join("\n")));
+        return Err(nothing_written(&unfit.join("\n"), "leaves these out"));
     }
     missing.extend(unfit);
     let keys = file.key_count();
@@ -160,6 +162,10 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     };
     println!("{} has {keys} keys in {bytes} bytes; {missing_count}", rdb.display());
     Ok(if missing.is_empty() { ToolStatus::Intact } else { ToolStatus::Incomplete })
+}
+
+fn nothing_written(reason: &str, effect_of_partial: &str) -> ToolError {
+    ToolError::from(reason).with_note(format!("Nothing was written. --partial {effect_of_partial}."))
 }
 
 /// Returns the reason why a server with these features cannot hold a key, or `None` if it can.

@@ -7,6 +7,7 @@ use clap::{Arg, ArgAction, Args, Command, ValueHint};
 use clap_complete::Shell;
 
 use super::ToolStatus;
+use super::error::ToolError;
 use crate::base::version::CAIRN_VERSION;
 use crate::config::DIRECTIVES;
 use crate::config::directive::{HIDDEN, Support};
@@ -24,9 +25,9 @@ pub struct HelpFilesArguments {
     dir: PathBuf,
 }
 
-pub fn run(HelpFilesArguments { dir }: &HelpFilesArguments, tool: Command) -> Result<ToolStatus, String> {
+pub fn run(HelpFilesArguments { dir }: &HelpFilesArguments, tool: Command) -> Result<ToolStatus, ToolError> {
     let written = [tool, server_command()].into_iter().try_for_each(|command| write(command, dir));
-    written.map(|()| ToolStatus::Intact).map_err(|error| format!("{}: {error}", dir.display()))
+    written.map(|()| ToolStatus::Intact).map_err(|error| ToolError::file(dir, error))
 }
 
 fn write(mut command: Command, dir: &Path) -> io::Result<()> {

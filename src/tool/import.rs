@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::ToolStatus;
+use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -51,10 +52,10 @@ pub struct ImportArguments {
 }
 
 /// Returns a configuration with those directives of `--config` that change how files are read.
-fn import_config(arguments: &ImportArguments) -> Result<Config, String> {
+fn import_config(arguments: &ImportArguments) -> Result<Config, ToolError> {
     let command_line = CommandLine { file: arguments.config.clone(), ..CommandLine::default() };
     let given = config::load(&command_line, &mut std::io::empty()).map_err(|error| error.to_string())?.config;
-    CommandLookup::with_renames(&given)?;
+    CommandLookup::with_renames(&given).map_err(String::from)?;
     Ok(Config {
         aof_load_skip_errors: arguments.skip_errors || given.aof_load_skip_errors,
         rdb_load_skip_modules: arguments.skip_modules || given.rdb_load_skip_modules,
@@ -69,11 +70,11 @@ fn import_config(arguments: &ImportArguments) -> Result<Config, String> {
     })
 }
 
-pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
+pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     let config = import_config(arguments)?;
     let source = match (&arguments.rdb, &arguments.aof) {
         (Some(file), _) => {
-            fs::metadata(file).map_err(|error| format!("{}: {error}", file.display()))?;
+            fs::metadata(file).map_err(|error| ToolError::file(file, error))?;
             ImportSource::Snapshot(file.clone())
         }
         (None, Some(path)) => append_only_source(path, &config)?,
@@ -115,12 +116,12 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
 }
 
 /// Returns the source for `--aof`: a directory, a manifest or a single file.
-fn append_only_source(path: &Path, config: &Config) -> Result<ImportSource, String> {
-    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
+fn append_only_source(path: &Path, config: &Config) -> Result<ImportSource, ToolError> {
+    let failed = |error: std::io::Error| ToolError::file(path, error);
     let is_manifest = |path: &Path| path.extension().is_some_and(|extension| extension == "manifest");
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         return if is_manifest(path) {
-            ImportSource::from_manifest(path, config)
+            Ok(ImportSource::from_manifest(path, config)?)
         } else {
             Ok(ImportSource::from_single_file(path, config))
         };
@@ -130,14 +131,16 @@ fn append_only_source(path: &Path, config: &Config) -> Result<ImportSource, Stri
         manifests.extend(Some(entry.map_err(failed)?.path()).filter(|path| is_manifest(path)));
     }
     match &manifests[..] {
-        [manifest] => ImportSource::from_manifest(manifest, config),
-        [] => Err(format!("{} has no manifest, such as appendonly.aof.manifest", path.display())),
-        several => Err(format!("{} has {} manifests. Use --aof with one of them", path.display(), several.len())),
+        [manifest] => Ok(ImportSource::from_manifest(manifest, config)?),
+        [] => Err(format!("{} has no manifest, such as appendonly.aof.manifest", path.display()).into()),
+        several => {
+            Err(format!("{} has {} manifests. Use --aof with one of them", path.display(), several.len()).into())
+        }
     }
 }
 
 /// Imports the data set and shows a progress bar.
-fn load_with_progress(source: ImportSource, path: &Path, engine: &Arc<Engine>) -> Result<ImportStats, String> {
+fn load_with_progress(source: ImportSource, path: &Path, engine: &Arc<Engine>) -> Result<ImportStats, ToolError> {
     let progress = progress_bar("Importing", source.bytes());
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -150,7 +153,7 @@ fn load_with_progress(source: ImportSource, path: &Path, engine: &Arc<Engine>) -
             progress.set_position(engine.persistence.load_progress.loaded_bytes.load(Ordering::Relaxed));
             std::thread::park_timeout(POLL_PERIOD);
         }
-        loading.join().unwrap_or_else(|_| Err("the import has panicked".into()))
+        Ok(loading.join().map_err(|_| "the import has panicked")??)
     })
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::ToolStatus;
 use super::command_line::parse_timestamp;
+use super::error::ToolError;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::{one_line, push_quoted};
 use crate::base::timestamp;
@@ -69,8 +70,8 @@ impl RecordFilter<'_> {
     }
 }
 
-pub fn run(arguments: &LogArguments) -> Result<ToolStatus, String> {
-    let log_path = || find_log_directory(&arguments.directory).map_err(|error| error.to_string());
+pub fn run(arguments: &LogArguments) -> Result<ToolStatus, ToolError> {
+    let log_path = || find_log_directory(&arguments.directory);
     let mut path = log_path()?;
     let key = arguments.key.as_deref().map(OsStrExt::as_bytes);
     let slot = match (key, arguments.slot.and_then(SlotId::new)) {
@@ -78,8 +79,7 @@ pub fn run(arguments: &LogArguments) -> Result<ToolStatus, String> {
         (None, Some(slot)) => slot,
         (None, None) => return Err("--slot or --key is needed".into()),
     };
-    let failed = |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let open = |path: &Path| Disk::read_only(path).map(Arc::new).map_err(|error| failed(path, &error));
+    let open = |path: &Path| Disk::read_only(path).map(Arc::new).map_err(|error| ToolError::file(path, error));
     let mut disk = open(&path)?;
     let mut tailer = SlotTailer::new(disk.clone(), slot);
     let filter = RecordFilter { key, from_ms: arguments.from.unwrap_or(0), ..RecordFilter::default() };
@@ -93,13 +93,13 @@ pub fn run(arguments: &LogArguments) -> Result<ToolStatus, String> {
                 tailer = SlotTailer::new(disk.clone(), slot);
                 continue;
             }
-            Err(error) => return Err(failed(&path, &error)),
+            Err(error) => return Err(ToolError::file(&path, error)),
         };
         match print(&records, &filter) {
             Ok(()) => {}
             // The reader has closed the pipe, for example `head`.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(ToolStatus::Intact),
-            Err(error) => return Err(format!("standard output: {error}")),
+            Err(error) => return Err(format!("standard output: {error}").into()),
         }
         if !arguments.follow {
             break;

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use super::error::ToolError;
 use crate::log::directory_lock;
 use crate::persistence::LOG_DIRECTORY;
 
@@ -13,12 +14,12 @@ pub(super) struct NewDirectory<'p> {
 }
 
 impl NewDirectory<'_> {
-    pub fn require_empty(path: &Path) -> Result<NewDirectory<'_>, String> {
+    pub fn require_empty(path: &Path) -> Result<NewDirectory<'_>, ToolError> {
         match is_empty(path) {
             Ok(true) => Ok(NewDirectory { path, was_missing: false }),
-            Ok(false) => Err(format!("{} is not empty", path.display())),
+            Ok(false) => Err(format!("{} is not empty", path.display()).into()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(NewDirectory { path, was_missing: true }),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(ToolError::file(path, error)),
         }
     }
 

@@ -74,9 +74,9 @@ pub fn run(
 }
 
 fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<ToolStatus, ToolError> {
-    let path = find_log_directory(directory).map_err(|error| error.to_string())?;
+    let path = find_log_directory(directory)?;
     let new_directory = NewDirectory::require_empty(into)?;
-    let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;
+    let offline_log = OfflineLog::open(&path, RecoveryMode::Check)?;
     let progress = progress_bar("Restoring", offline_log.slots().len() as u64);
     let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.inc(1));
     drop(progress);

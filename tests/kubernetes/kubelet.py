@@ -21,6 +21,8 @@ class Kubelet(threading.Thread):
         self.new_addresses = map(str, ipaddress.ip_network("10.88.0.0/17").hosts())
         # The address for the next pod with each name, if it must not get a new address.
         self.chosen_addresses = {}
+        # Returns true for the manifest of a pod that must not start yet, as during a slow download of its image.
+        self.is_delayed = lambda _manifest: False
         (folder / "hosts").touch()
         run("mount", "--bind", folder / "hosts", "/etc/hosts")
         run("mount", "-t", "tmpfs", "tmpfs", "/run")  # for `ip netns`
@@ -63,12 +65,24 @@ class Kubelet(threading.Thread):
                 if not pod or not pod.is_alive():
                     options = {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}
                     self.api.change("DELETE", f"/api/v1/namespaces/{metadata['namespace']}/pods/{name}", options)
-            elif not pod and manifest["spec"].get("nodeName"):
+            elif not pod and manifest["spec"].get("nodeName") and not self.is_delayed(manifest):
+                if (variables := self.read_config_maps(manifest)) is None:
+                    continue
                 chosen = self.chosen_addresses.get(name)
                 if not any(other.address == chosen and other.is_alive() for other in self.pods.values()):
-                    pod = Pod(self, manifest, self.chosen_addresses.pop(name, None) or next(self.new_addresses))
+                    address = self.chosen_addresses.pop(name, None) or next(self.new_addresses)
+                    pod = Pod(self, manifest, address, variables)
                     self.pods[pod.uid] = pod
                     pod.start()
+
+    def read_config_maps(self, manifest):
+        """Returns the variables that come from ConfigMaps. If one is missing, returns None, and the pod must wait."""
+        maps = self.api.items(f"/api/v1/namespaces/{manifest['metadata']['namespace']}/configmaps")
+        data = {one["metadata"]["name"]: one.get("data", {}) for one in maps}
+        variables = {variable["name"]: data.get(reference["name"], {}).get(reference["key"])
+                     for variable in manifest["spec"]["containers"][0]["env"]
+                     if (reference := variable["valueFrom"].get("configMapKeyRef"))}
+        return None if None in variables.values() else variables
 
     def write_hosts(self):
         lines = ["127.0.0.1 localhost"]

@@ -45,7 +45,8 @@ def manifests(_kubelet):
     version = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert f'appVersion: "{version}"' in Path(CHART, "Chart.yaml").read_text(), "Chart.yaml has another appVersion"
     make_namespace("manifests")
-    accepted = [("cairn", SECRET), ("cairn", CLUSTER | {"cluster.replicas": 0}), ("x" * 40, EVERYTHING)]
+    smallest = CLUSTER | {"cluster.replicas": 0, "cluster.joinSchedule": ""}
+    accepted = [("cairn", SECRET), ("cairn", smallest), ("x" * 40, EVERYTHING)]
     for name, values in accepted:
         run("helm", "lint", "--strict", CHART, *options(values))
         text = run("helm", "template", "-n", "manifests", name, CHART, *options(values))

@@ -21,7 +21,7 @@ HAS_USERS = Path("/proc/self/uid_map").read_text().split()[2] != "1"
 
 
 class Pod(threading.Thread):
-    def __init__(self, kubelet, manifest, address):
+    def __init__(self, kubelet, manifest, address, variables):
         super().__init__(daemon=True)
         self.kubelet, self.api, self.address = kubelet, kubelet.api, address
         self.name, self.uid, self.spec = manifest["metadata"]["name"], manifest["metadata"]["uid"], manifest["spec"]
@@ -30,7 +30,7 @@ class Pod(threading.Thread):
         self.link = f"pod{self.uid[:8]}"
         self.folder = kubelet.folder / f"{self.name}-{self.uid[:8]}"
         self.is_deleted, self.is_crashing = threading.Event(), False
-        self.process, self.variables, self.launcher = None, {}, []
+        self.process, self.variables, self.launcher = None, variables, []
 
     def run(self):
         try:
@@ -85,7 +85,8 @@ class Pod(threading.Thread):
         mounts = [self.kubelet.programs, "/programs", IMAGE_CONFIG, "/etc/cairn/cairn.conf", "/etc/hosts", "/etc/hosts"]
         for mount in self.container.get("volumeMounts", []):
             mounts += [self.make_volume(mount["name"]), mount["mountPath"]]
-        self.variables = {variable["name"]: self.value(variable["valueFrom"]) for variable in self.container["env"]}
+        missing = [variable for variable in self.container["env"] if variable["name"] not in self.variables]
+        self.variables |= {variable["name"]: self.value(variable["valueFrom"]) for variable in missing}
         self.variables["PATH"] = "/programs:/usr/sbin:/usr/bin:/sbin:/bin"
         words = self.container["command"] + self.container["args"]
         words = [re.sub(r"\$\((\w+)\)", lambda match: self.variables[match[1]], word) for word in words]

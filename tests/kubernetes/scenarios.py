@@ -114,7 +114,9 @@ def restarts(kubelet):
         name = release.primaries()[0]
         release.kubectl("delete", "pvc", f"data-{name}", "--wait=false")
         release.kubectl("delete", "pod", name)
-        release.upgrade({})
+        # The control plane of this test runs no schedules.
+        release.kubectl("create", "job", "join", "--from=cronjob/cairn-join")
+        release.kubectl("wait", "--for=condition=Complete", "--timeout=120s", "job/join")
     release.uninstall()
 
 
@@ -150,6 +152,8 @@ def scaling(kubelet):
         release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
     with release.step("rollback during a scale-out", 3, 1):
         roll_back_scale_out(release)
+    with release.step("rollback before the Job starts", 3, 1):
+        roll_back_before_job(release)
     with release.step("a second replica", 3, 2):
         release.upgrade({"cluster.replicas": 2})
     assert release.ask("cairn-0-2", "CLUSTER", "FAILOVER") == "OK"
@@ -173,6 +177,25 @@ def roll_back_scale_out(release):
     release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
     log = (old.folder / "log").read_text()
     assert "may remove listed nodes" in log or "slots are served" in log, log
+
+
+def roll_back_before_job(release):
+    """The pod of the scale-out's Job could start when the hook runs. It must never start."""
+    kubelet, delayed = release.kubelet, set()
+
+    def hook_count():
+        return sum(pod.container["name"] == "shrink" for pod in list(kubelet.pods.values()))
+
+    def is_delayed(manifest):
+        if is_waiting := manifest["spec"]["containers"][0]["name"] == "create" and hook_count() < count_at_rollback:
+            delayed.add(manifest["metadata"]["uid"])
+        return is_waiting
+    count_at_rollback = hook_count() + 2
+    kubelet.is_delayed = is_delayed
+    release.helm("upgrade", "cairn", CHART, "--reuse-values", "--set", "cluster.shards=4")
+    wait_until("the Job has a pod", lambda: delayed)
+    release.helm("rollback", "cairn", "--wait", "--wait-for-jobs")
+    assert not delayed & kubelet.pods.keys()
 
 
 def refuse_scale_in(release):

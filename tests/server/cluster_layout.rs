@@ -1,7 +1,9 @@
 //! `cairn cluster create` and `cairn cluster shrink`. `make kubernetes-tests` runs them under load and with restarts.
 
+use std::time::Duration;
+
 use crate::cluster_tool::{run, text};
-use crate::support::{DataDirectory, Reply, Server, free_port, wait_until};
+use crate::support::{DataDirectory, Reply, Server, Stopwatch, free_port, wait_until};
 
 fn start_node() -> Server {
     let bus_port = free_port().to_string();
@@ -84,14 +86,59 @@ fn a_command_waits_for_an_earlier_command() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn shrink_ends_a_create_that_waits_for_a_node() {
-    let nodes = [start_node()];
-    let (first, absent) = (shard(&nodes), format!("127.0.0.1:{}", free_port()));
+fn create_finishes_its_moves_and_keeps_a_later_rebalance() {
+    let nodes = [start_node(), start_node()];
+    let [first, second] = [&nodes[..1], &nodes[1..]].map(shard);
+    let run = |at: usize, command: &str| nodes[at].client().run(command);
+    let own_line = || run(1, "CLUSTER NODES").text().lines().find(|line| line.contains("myself")).unwrap().to_owned();
     succeed(&["create", &first]);
+    // The slot of this key must move, and is too large for the target.
+    assert!(!run(0, "SETRANGE c{foo} 60000000 v").is_error());
+    assert_eq!(run(1, "CONFIG SET maxmemory-policy allkeys-lru maxmemory 40mb"), Reply::ok());
+    assert_fails(&["create", "--timeout", "10", &first, &second], "has a maxmemory of");
+    let id = run(1, "CLUSTER MYID").text().to_owned();
+    succeed(&["reshard", "--slots", "16000-16383", "--to", &id, &first]);
+    assert_eq!(run(1, "CONFIG SET maxmemory 0"), Reply::ok());
+    succeed(&["create", &first, &second]);
+    assert!(own_line().ends_with(" 8192-16383"), "{}", own_line());
+    assert!((0..2).all(|at| run(at, "FUNCTION LIST").items().is_empty()));
+
+    succeed(&["reshard", "--slots", "0-999", "--to", &id, &first]);
+    succeed(&["create", &first, &second]);
+    assert!(own_line().ends_with(" 0-999 8192-16383"), "{}", own_line());
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn shrink_ends_a_create_that_waits_for_its_first_node() {
+    let nodes = [start_node()];
+    let (absent, running) = (format!("127.0.0.1:{}", free_port()), shard(&nodes));
+    succeed(&["create", &running]);
     std::thread::scope(|scope| {
-        scope.spawn(|| assert_fails(&["create", &first, &absent], "may remove listed nodes"));
+        scope.spawn(|| assert_fails(&["create", &absent, &running], "may remove listed nodes"));
         wait_until("create runs", || nodes[0].client().run("CLIENT LIST").text().contains("cairn-cluster-create"));
-        succeed(&["shrink", &first]);
+        succeed(&["shrink", &absent, &running]);
+    });
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn create_stays_visible_during_its_moves() {
+    let nodes = [start_node(), start_node()];
+    let [first, second] = [&nodes[..1], &nodes[1..]].map(shard);
+    let mut source = nodes[0].client();
+    succeed(&["create", &first]);
+    // The pause delays the moves.
+    assert_eq!(nodes[1].client().run("CLIENT PAUSE 60000 WRITE"), Reply::ok());
+    std::thread::scope(|scope| {
+        scope.spawn(|| succeed(&["create", &first, &second]));
+        wait_until("a step waits", || nodes[1].client().info("clients", "blocked_clients") != "0");
+        assert!(!source.run("CLIENT KILL TYPE normal").is_error());
+        // The step ends only after 10 seconds without a reply.
+        Stopwatch::start_all(&nodes).wait_within(Duration::from_secs(5), "create is back", || {
+            source.run("CLIENT LIST").text().contains("cairn-cluster-create")
+        });
+        assert_eq!(nodes[1].client().run("CLIENT UNPAUSE"), Reply::ok());
     });
 }
 

@@ -36,6 +36,8 @@ cluster:
   # The hook that empties pods fails after this many seconds without progress.
   # The Job that joins pods waits ten times as long, because they must start and sync.
   timeoutSeconds: 240
+  # When a CronJob joins pods that have lost their volumes. Empty means that only an upgrade joins them.
+  joinSchedule: "*/5 * * * *"
   jobResources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }

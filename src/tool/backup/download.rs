@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::manifest::{self, HashedFile, Part};
-use super::with_path;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::rdb::RdbFault;
@@ -108,7 +107,7 @@ impl Download<'_> {
         if !read_line(&mut self.input, address)?.starts_with('$') {
             return Err(Failure::Temporary(format!("{address} has sent no data set").into()));
         }
-        let failed = |error| Failure::Permanent(with_path(&path, error).into());
+        let failed = |error| Failure::Permanent(ToolError::file(&path, error));
         let (mut file, mut used) = (HashedFile::new(manifest::create_file(&path).map_err(failed)?), SlotSet::default());
         let keeps = |key: &[u8]| {
             let slot = SlotId::of_key(key);

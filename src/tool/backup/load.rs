@@ -15,6 +15,7 @@ use crate::rdb::{SavedKey, libraries};
 use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
+use crate::tool::cluster::evictions::Evictions;
 use crate::tool::cluster::view;
 use crate::tool::cluster::write_error::WriteError;
 use crate::tool::error::ToolError;
@@ -38,8 +39,7 @@ struct Primary {
     client: Client,
     slots: SlotSet,
     abilities: Abilities,
-    /// The value of `evicted_keys` before the restore.
-    evicted_before: u64,
+    evictions: Evictions,
     pipeline: Pipeline,
 }
 
@@ -66,9 +66,7 @@ pub fn run(
     let expired_count = write(&source, &mut primaries, old_data)
         .map_err(|error| error.with_note(format!("The restore is incomplete. {advice}.")))?;
     for primary in &mut primaries {
-        let count = read_evicted(&mut primary.client)?.saturating_sub(primary.evicted_before);
-        if count > 0 {
-            println!("{} has evicted {count} keys meanwhile, because of maxmemory.", primary.address);
+        if primary.evictions.print_new(&mut primary.client)? {
             status = ToolStatus::Incomplete;
         }
     }
@@ -104,8 +102,8 @@ fn connect(
         check_primary(&mut client, &address, source, old_data)?;
         check_newer_keys(&mut client, &address, &slots, source)?;
         check_indexes(&mut client, &address, source, old_data)?;
-        let (abilities, evicted_before) = (Abilities::read(&mut client), read_evicted(&mut client)?);
-        Ok(Primary { address, client, slots, abilities, evicted_before, pipeline: Pipeline::default() })
+        let (abilities, evictions) = (Abilities::read(&mut client), Evictions::read(&mut client)?);
+        Ok(Primary { address, client, slots, abilities, evictions, pipeline: Pipeline::default() })
     };
     owners.into_iter().map(connect).collect()
 }
@@ -204,10 +202,6 @@ impl Owners {
     fn of_key(&self, key: &[u8]) -> usize {
         self.0[SlotId::of_key(key).index()]
     }
-}
-
-fn read_evicted(client: &mut Client) -> Result<u64, ToolError> {
-    Ok(Client::field(&client.text(&["INFO", "stats"])?, "evicted_keys").parse().unwrap_or(0))
 }
 
 /// Returns the number of keys that were left out because they had expired.

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::tool::error::ToolError;
 
 pub(super) const FILE_NAME: &str = "backup.json";
 const FORMAT: u64 = 1;
@@ -72,7 +73,7 @@ impl Part {
         json!({ "file": file, "node": node, "slots": ranges, "keys": keys, "bytes": bytes, "sha256": sha256 })
     }
 
-    fn from_json(part: &Value) -> Result<Part, String> {
+    fn from_json(part: &Value) -> Result<Part, ToolError> {
         Ok(Part {
             file: field(part, "file", |name| name.as_str().filter(|name| is_part_name(name)))?.into(),
             node: field(part, "node", Value::as_str)?.into(),
@@ -84,8 +85,8 @@ impl Part {
     }
 }
 
-fn field<'v, T>(object: &'v Value, name: &str, read: impl FnOnce(&'v Value) -> Option<T>) -> Result<T, String> {
-    read(&object[name]).ok_or_else(|| format!("the field \"{name}\" is missing or invalid"))
+fn field<'v, T>(object: &'v Value, name: &str, read: impl FnOnce(&'v Value) -> Option<T>) -> Result<T, ToolError> {
+    read(&object[name]).ok_or_else(|| format!("the field \"{name}\" is missing or invalid").into())
 }
 
 impl Manifest {
@@ -94,11 +95,11 @@ impl Manifest {
         format!("{{\"format\":{FORMAT},\"time_ms\":{},\"parts\":[\n{}\n]}}\n", self.time_ms, parts.join(",\n"))
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
+    pub fn decode(bytes: &[u8]) -> Result<Manifest, ToolError> {
         let all: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         let format = field(&all, "format", Value::as_u64)?;
         if format != FORMAT {
-            return Err(format!("the backup has the format {format}. This version of Cairn reads only {FORMAT}"));
+            return Err(format!("the backup has the format {format}. This version of Cairn reads only {FORMAT}").into());
         }
         let read_part = |(number, part)| Part::from_json(part).map_err(|reason| format!("{reason} in part {number}"));
         let parts = (1..).zip(field(&all, "parts", Value::as_array)?).map(read_part).collect::<Result<_, _>>()?;
@@ -106,14 +107,14 @@ impl Manifest {
         manifest.check_slots().map(|()| manifest)
     }
 
-    pub(super) fn check_slots(&self) -> Result<(), String> {
+    pub(super) fn check_slots(&self) -> Result<(), ToolError> {
         let mut missing = SlotSet::all();
         for slot in self.parts.iter().flat_map(|part| part.slots.iter()) {
             if !missing.remove(slot) {
-                return Err(format!("the slot {} is in two files", slot.number()));
+                return Err(format!("the slot {} is in two files", slot.number()).into());
             }
         }
-        missing.iter().next().map_or(Ok(()), |slot| Err(format!("the slot {} is in no file", slot.number())))
+        missing.iter().next().map_or(Ok(()), |slot| Err(format!("the slot {} is in no file", slot.number()).into()))
     }
 }
 

@@ -17,7 +17,7 @@ mod source;
 mod target;
 mod unfinished;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -85,7 +85,7 @@ pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, ToolError> {
 
 fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, ToolError> {
     let path = &arguments.directory;
-    let unfinished = UnfinishedBackup::begin(path).map_err(|error| with_path(path, error))?;
+    let unfinished = UnfinishedBackup::begin(path).map_err(|error| ToolError::file(path, error))?;
     let timeout = Duration::from_secs(arguments.timeout.into());
     let downloader = Downloader { credentials: &arguments.credentials, directory: path, timeout };
     let time_ms = arguments.at.unwrap_or_else(clock::unix_ms);
@@ -95,7 +95,7 @@ fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, ToolEr
     };
     parts.sort_by_key(|part| part.slots.iter().next());
     let manifest = Manifest { time_ms, parts };
-    unfinished.finish(&manifest).map_err(|error| with_path(path, error))?;
+    unfinished.finish(&manifest).map_err(|error| ToolError::file(path, error))?;
     for part in &manifest.parts {
         println!(
             "{}: {} slots, {} keys, {} bytes, from {}",
@@ -109,8 +109,4 @@ fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, ToolEr
     let keys: u64 = manifest.parts.iter().map(|part| part.keys).sum();
     println!("{} has the {keys} keys of {}.", path.display(), timestamp::format(time_ms));
     Ok(status)
-}
-
-fn with_path(path: &Path, error: impl std::fmt::Display) -> String {
-    format!("{}: {error}", path.display())
 }

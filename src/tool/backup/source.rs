@@ -11,7 +11,6 @@ use cairn_search::{Definitions, Item, ItemName};
 use serde_json::Value;
 
 use super::manifest::{self, HashedFile, Manifest, Part};
-use super::with_path;
 use crate::base::glob;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
@@ -62,7 +61,7 @@ impl Source {
     pub fn open(path: &Path, patterns: &[OsString]) -> Result<Source, ToolError> {
         let mut source = Source { patterns: patterns.into(), unused_patterns: patterns.into(), ..Source::default() };
         for file in find_files(path)? {
-            source.check(&file).map_err(|reason| with_path(&file.path, reason))?;
+            source.check(&file).map_err(|reason| ToolError::file(&file.path, reason))?;
             source.files.push(file);
         }
         Ok(source)
@@ -165,7 +164,7 @@ impl Source {
         let passes: &[bool] = if self.may_repeat_keys() { &[false, true] } else { &[true] };
         for &wants_own in passes {
             for file in &self.files {
-                let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;
+                let input = File::open(&file.path).map_err(|error| ToolError::file(&file.path, error))?;
                 read_events(input, file, |db, event| match event {
                     RdbEvent::Key(saved) if !self.has_key(saved.key) => Ok(()),
                     RdbEvent::Key(saved) if file.slots.contains(SlotId::of_key(saved.key)) == wants_own => {
@@ -216,20 +215,20 @@ fn read_events(
     }
 }
 
-fn find_files(path: &Path) -> Result<Vec<SourceFile>, String> {
-    if fs::metadata(path).map_err(|error| with_path(path, error))?.is_file() {
+fn find_files(path: &Path) -> Result<Vec<SourceFile>, ToolError> {
+    if fs::metadata(path).map_err(|error| ToolError::file(path, error))?.is_file() {
         return Ok(vec![SourceFile { path: path.into(), slots: SlotSet::all(), part: None }]);
     }
     let [own, of_cli] = [manifest::FILE_NAME, NODES_FILE_NAME].map(|name| path.join(name));
-    let read = |list: &Path| fs::read(list).map_err(|error| with_path(list, error));
+    let read = |list: &Path| fs::read(list).map_err(|error| ToolError::file(list, error));
     if own.exists() {
-        let parts = Manifest::decode(&read(&own)?).map_err(|reason| with_path(&own, reason))?.parts;
+        let parts = Manifest::decode(&read(&own)?).map_err(|reason| ToolError::file(&own, reason))?.parts;
         let file = |part: Part| SourceFile { path: path.join(&part.file), slots: part.slots.clone(), part: Some(part) };
         Ok(parts.into_iter().map(file).collect())
     } else if of_cli.exists() {
-        find_files_of_nodes(path, &read(&of_cli)?).map_err(|reason| with_path(&of_cli, reason))
+        find_files_of_nodes(path, &read(&of_cli)?).map_err(|reason| ToolError::file(&of_cli, reason))
     } else {
-        Err(with_path(
+        Err(ToolError::file(
             path,
             format!("this is no complete backup: it has neither {} nor {NODES_FILE_NAME}", manifest::FILE_NAME),
         ))
@@ -237,7 +236,7 @@ fn find_files(path: &Path) -> Result<Vec<SourceFile>, String> {
 }
 
 /// Finds the file of each primary in a backup of redis-cli. Its name ends with the id of the node.
-fn find_files_of_nodes(directory: &Path, nodes: &[u8]) -> Result<Vec<SourceFile>, String> {
+fn find_files_of_nodes(directory: &Path, nodes: &[u8]) -> Result<Vec<SourceFile>, ToolError> {
     const INVALID: &str = "this is no list of nodes with their names and slots";
     let nodes: Value = serde_json::from_slice(nodes).map_err(|error| error.to_string())?;
     let entries =
@@ -249,11 +248,11 @@ fn find_files_of_nodes(directory: &Path, nodes: &[u8]) -> Result<Vec<SourceFile>
         {
             [entry] => Ok(SourceFile { path: entry.path(), slots, part: None }),
             ref found => {
-                Err(format!("the node {} has {} RDB files here, but needs one", id.escape_debug(), found.len()))
+                Err(format!("the node {} has {} RDB files here, but needs one", id.escape_debug(), found.len()).into())
             }
         }
     };
     let primaries = nodes.as_array().ok_or(INVALID)?.iter().filter(|node| node["replicate"].is_null());
-    let files: Vec<SourceFile> = primaries.map(file).collect::<Result<_, _>>()?;
+    let files: Vec<SourceFile> = primaries.map(file).collect::<Result<_, ToolError>>()?;
     if files.is_empty() { Err(INVALID.into()) } else { Ok(files) }
 }

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use clap::Args;
 
 use crate::tls::{IdentityFiles, TlsConnector, TrustFiles};
+use crate::tool::error::ToolError;
 
 #[derive(Args, Default)]
 pub struct Credentials {
@@ -34,7 +35,7 @@ pub struct Credentials {
     #[arg(long, value_name = "TEXT", env = "CAIRN_KEY_PASS", hide_env_values = true)]
     key_pass: Option<String>,
     #[arg(skip)]
-    connector: OnceLock<Result<TlsConnector, String>>,
+    connector: OnceLock<Result<TlsConnector, ToolError>>,
     /// True if the connections are made for a client on another machine. Servers give more rights to loopback clients.
     #[arg(skip)]
     pub(super) forbids_loopback: bool,
@@ -54,11 +55,11 @@ impl Credentials {
     }
 
     /// Returns the connector. Only the first call reads the certificate files.
-    pub(super) fn connector(&self) -> Result<TlsConnector, String> {
+    pub(super) fn connector(&self) -> Result<TlsConnector, ToolError> {
         self.connector.get_or_init(|| self.load()).clone()
     }
 
-    fn load(&self) -> Result<TlsConnector, String> {
+    fn load(&self) -> Result<TlsConnector, ToolError> {
         if !self.tls {
             return Ok(TlsConnector::default());
         }
@@ -75,5 +76,6 @@ impl Credentials {
             &TrustFiles { file: self.cacert.clone(), directory: self.cacertdir.clone() },
             identity.as_ref(),
         )
+        .map_err(ToolError::from)
     }
 }

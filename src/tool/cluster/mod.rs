@@ -4,6 +4,7 @@
 pub(crate) mod check;
 pub(crate) mod client;
 mod credentials;
+pub(crate) mod evictions;
 mod handovers;
 mod interrupt;
 mod layout;

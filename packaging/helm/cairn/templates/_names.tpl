@@ -12,6 +12,11 @@
 {{ include "cairn.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* The key in the ConfigMap of layout.yaml. */}}
+{{- define "cairn.layoutKey" -}}
+shards-{{ int .Values.cluster.shards }}-replicas-{{ int .Values.cluster.replicas }}
+{{- end }}
+
 {{- define "cairn.releaseLabels" -}}
 app.kubernetes.io/name: cairn
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

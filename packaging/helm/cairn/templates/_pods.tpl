@@ -76,7 +76,14 @@ template:
           {{- end }}
           - {{ join "," $pods | quote }}
           {{- end }}
-        env: {{- include "cairn.password" . | nindent 10 }}
+        env:
+          {{- include "cairn.password" . | nindent 10 }}
+          {{- if eq $command "create" }}
+          # Nothing reads this variable. Without the key, the container does not start.
+          - name: LAYOUT
+            valueFrom:
+              configMapKeyRef: { name: {{ include "cairn.name" . }}-layout, key: {{ include "cairn.layoutKey" . }} }
+          {{- end }}
         resources: {{- toYaml .Values.cluster.jobResources | nindent 10 }}
         {{- if .Values.tls.secret }}
         volumeMounts:

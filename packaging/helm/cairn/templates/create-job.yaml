@@ -10,7 +10,7 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "cairn.labels" . | nindent 4 }}
 spec:
-  # The hook of a later upgrade or rollback ends this Job. A retry could refill the pods that the hook has emptied.
+  # The command waits and retries by itself. So a failure needs the user, and Helm should report it at once.
   backoffLimit: 0
   {{- $spec | nindent 2 }}
 {{- end }}

@@ -1,14 +1,13 @@
 //! Chooses the next steps of `cairn cluster create`, without I/O.
 //!
 //! The order is: join the nodes, give them their roles, remove replaced ids, assign the slots of a new cluster, and
-//! even out the shares. So a new shard has its replicas before it gets keys. A primary that a failover has chosen stays.
+//! fill new shards. So a new shard has its replicas before it gets keys. A primary that a failover has chosen stays,
+//! and so do the shares that a rebalance has chosen.
 
 use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::{ListedNode, OtherKind, Survey};
 use crate::base::key_slot::SLOT_COUNT;
-use crate::tool::cluster::plan::{self, Shard};
-use crate::tool::cluster::rebalance::TOLERANCE_PERCENT;
 
 /// Returns no steps if the cluster has the layout, and serves clients.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
@@ -37,7 +36,8 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     survey.nodes.iter().try_for_each(require_working)?;
     let ids = primaries.iter().map(|primary| primary.own.id.clone()).collect();
     let balance = Step::Balance { seed: seed.address.clone(), ids, needs_room: false };
-    Ok(if is_balanced(&primaries) { Vec::new() } else { vec![balance] })
+    let is_unfinished = primaries.iter().any(|primary| primary.own.slot_count() == 0 || primary.has_mark);
+    Ok(if is_unfinished { vec![balance] } else { Vec::new() })
 }
 
 /// Fails for a node with data of its own. If it joined, one side of the conflict would delete its keys.
@@ -112,46 +112,45 @@ fn require_working(node: &ListedNode) -> Result<(), Obstacle> {
     }
 }
 
-fn is_balanced(primaries: &[&ListedNode]) -> bool {
-    let shard =
-        |primary: &&ListedNode| Shard { weight: 1.0, slots: primary.own.slots().map(|slot| (slot, 1)).collect() };
-    let shards: Vec<Shard> = primaries.iter().map(shard).collect();
-    plan::make(&shards, f64::from(TOLERANCE_PERCENT) / 100.0).moves.is_empty()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{outcome, survey};
+    use super::super::testing::{next, outcome, survey};
     use super::*;
-
-    fn next(layout: &str, clusters: &[&str]) -> String {
-        outcome(next_steps(&survey(layout, clusters)))
-    }
 
     #[test]
     fn a_new_cluster_is_made_in_three_rounds() {
-        assert_eq!(next("ab cd", &["a", "b", "c", "d"]), "Add b:1; Add c:1; Add d:1");
-        assert_eq!(next("ab cd", &["a b c d"]), "Make b:1 a replica of a:1; Make d:1 a replica of c:1");
-        assert_eq!(next("ab cd", &["a b>a c d>c"]), "Give the slots 0-8191 to a:1; Give the slots 8192-16383 to c:1");
-        assert_eq!(next("ab cd", &["a=0-8191 b>a c=8192-16383 d>c"]), "");
+        assert_eq!(next(next_steps, "ab cd", &["a", "b", "c", "d"]), "Add b:1; Add c:1; Add d:1");
+        assert_eq!(next(next_steps, "ab cd", &["a b c d"]), "Make b:1 a replica of a:1; Make d:1 a replica of c:1");
+        assert_eq!(
+            next(next_steps, "ab cd", &["a b>a c d>c"]),
+            "Give the slots 0-8191 to a:1; Give the slots 8192-16383 to c:1"
+        );
+        assert_eq!(next(next_steps, "ab cd", &["a=0-8191 b>a c=8192-16383 d>c"]), "");
     }
 
     #[test]
     fn an_interrupted_run_is_continued() {
-        assert_eq!(next("ab cd", &["a b", "c", "d"]), "Add c:1; Add d:1");
-        assert_eq!(next("abc", &["a b c>b"]), "Make a:1 a replica of b:1");
-        assert_eq!(next("a c", &["a=0-8191 c"]), "Give the slots 8192-16383 to c:1");
-        assert_eq!(next("a c", &["a=0-15359 c=15360-16383"]), "Give each of the 2 shards its share of the slots");
+        assert_eq!(next(next_steps, "ab cd", &["a b", "c", "d"]), "Add c:1; Add d:1");
+        assert_eq!(next(next_steps, "abc", &["a b c>b"]), "Make a:1 a replica of b:1");
+        assert_eq!(next(next_steps, "a c", &["a=0-8191 c"]), "Give the slots 8192-16383 to c:1");
+    }
+
+    #[test]
+    fn unequal_shares_change_only_after_unfinished_moves() {
+        let mut survey = survey("a c", &["a=0-15359 c=15360-16383"]);
+        assert_eq!(next_steps(&survey), Ok(Vec::new()));
+        survey.nodes[1].has_mark = true;
+        assert_eq!(outcome(next_steps(&survey)), "Give each of the 2 shards its share of the slots");
     }
 
     #[test]
     fn a_failover_is_not_undone() {
-        assert_eq!(next("ab", &["a>b b=0-16383"]), "");
+        assert_eq!(next(next_steps, "ab", &["a>b b=0-16383"]), "");
     }
 
     #[test]
     fn a_new_shard_gets_slots_when_its_replica_has_synced() {
-        assert_eq!(next("cd ab", &["a=0-16383 b>a", "c", "d"]), "Add c:1; Add d:1");
+        assert_eq!(next(next_steps, "cd ab", &["a=0-16383 b>a", "c", "d"]), "Add c:1; Add d:1");
         let mut survey = survey("cd ab", &["a=0-16383 b>a c d>c"]);
         assert_eq!(outcome(next_steps(&survey)), "Give each of the 2 shards its share of the slots");
         survey.nodes[1].report.info = "master_link_status:down".into();
@@ -160,17 +159,17 @@ mod tests {
 
     #[test]
     fn a_node_that_has_lost_its_directory_returns_as_a_replica() {
-        assert_eq!(next("ab", &["A=0-16383 b>A a"]), r#"LostPrimary("A")"#);
-        assert_eq!(next("ab", &["A b=0-16383 a"]), "Make a:1 a replica of b:1");
-        assert_eq!(next("ab", &["A b=0-16383 a>b"]), "Remove the node A");
+        assert_eq!(next(next_steps, "ab", &["A=0-16383 b>A a"]), r#"LostPrimary("A")"#);
+        assert_eq!(next(next_steps, "ab", &["A b=0-16383 a"]), "Make a:1 a replica of b:1");
+        assert_eq!(next(next_steps, "ab", &["A b=0-16383 a>b"]), "Remove the node A");
     }
 
     #[test]
     fn a_node_that_has_missed_its_removal_is_refused_by_name() {
         let old_view = "a=0-8191 C=8192-16383 d>C";
-        assert_eq!(next("a cd", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
-        assert_eq!(next("dc a", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
-        assert_eq!(next("ab", &["a=0-16383", "a=0-16383 b>a"]), "Add b:1");
+        assert_eq!(next(next_steps, "a cd", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
+        assert_eq!(next(next_steps, "dc a", &["a=0-16383", "c", old_view]), r#"Removed("d:1")"#);
+        assert_eq!(next(next_steps, "ab", &["a=0-16383", "a=0-16383 b>a"]), "Add b:1");
         let mut survey = survey("ab", &["a=0-16383", "a=0-16383 b"]);
         assert_eq!(outcome(next_steps(&survey)), "Add b:1");
         survey.nodes[1].report.info = "db0:keys=1,expires=0".into();
@@ -179,14 +178,14 @@ mod tests {
 
     #[test]
     fn a_wrong_list_changes_nothing() {
-        assert_eq!(next("a b", &["a=0-16383", "b=0-16383"]), r#"OtherCluster("b:1")"#);
-        assert_eq!(next("a b", &["a", "b x"]), r#"OtherCluster("b:1")"#);
-        assert_eq!(next("a b", &["a=0-16383 x>a", "b"]), r#"NotListed("x:1")"#);
-        assert_eq!(next("a a", &["a"]), r#"ListedTwice("a:1", "a:1")"#);
-        assert_eq!(next("ab", &["a=0-8191 b=8192-16383"]), r#"TwoPrimaries("a:1", "b:1")"#);
-        assert_eq!(next("a b", &["a=0-16383 b>a"]), r#"NoPrimary("b:1")"#);
-        assert_eq!(next("a b", &["a=0-99 b"]), "MissingSlots(16284)");
-        assert_eq!(next("a b", &["a"]), r#"Unreachable("b:1")"#);
+        assert_eq!(next(next_steps, "a b", &["a=0-16383", "b=0-16383"]), r#"OtherCluster("b:1")"#);
+        assert_eq!(next(next_steps, "a b", &["a", "b x"]), r#"OtherCluster("b:1")"#);
+        assert_eq!(next(next_steps, "a b", &["a=0-16383 x>a", "b"]), r#"NotListed("x:1")"#);
+        assert_eq!(next(next_steps, "a a", &["a"]), r#"ListedTwice("a:1", "a:1")"#);
+        assert_eq!(next(next_steps, "ab", &["a=0-8191 b=8192-16383"]), r#"TwoPrimaries("a:1", "b:1")"#);
+        assert_eq!(next(next_steps, "a b", &["a=0-16383 b>a"]), r#"NoPrimary("b:1")"#);
+        assert_eq!(next(next_steps, "a b", &["a=0-99 b"]), "MissingSlots(16284)");
+        assert_eq!(next(next_steps, "a b", &["a"]), r#"Unreachable("b:1")"#);
     }
 
     #[test]

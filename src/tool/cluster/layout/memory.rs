@@ -5,13 +5,10 @@ use std::collections::HashMap;
 use super::obstacle::Obstacle;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel};
+use crate::tool::cluster::evictions::Evictions;
 use crate::tool::cluster::rebalance::{self, Measure, TOLERANCE_PERCENT};
 use crate::tool::cluster::view::NodeView;
 use crate::tool::error::ToolError;
-
-fn read_info(primary: &NodeView, credentials: &Credentials) -> Result<String, ToolError> {
-    Client::connect(&primary.address, credentials)?.text(&["INFO"])
-}
 
 fn number(info: &str, name: &str) -> u64 {
     Client::field(info, name).parse().unwrap_or(0)
@@ -32,7 +29,7 @@ pub(super) struct MemoryReports<'a> {
 
 impl<'a> MemoryReports<'a> {
     pub fn read(primaries: &'a [NodeView], credentials: &'a Credentials) -> Result<MemoryReports<'a>, ToolError> {
-        let infos = in_parallel(primaries, |primary| read_info(primary, credentials));
+        let infos = in_parallel(primaries, |primary| Client::connect(&primary.address, credentials)?.text(&["INFO"]));
         Ok(MemoryReports { primaries, credentials, infos: infos.into_iter().collect::<Result<_, _>>()? })
     }
 
@@ -72,13 +69,10 @@ impl<'a> MemoryReports<'a> {
 
     /// Prints how many keys each primary has evicted since the reports. Leaves out primaries that do not answer.
     pub fn print_evictions(&self) {
-        let infos = in_parallel(self.primaries, |primary| read_info(primary, self.credentials).unwrap_or_default());
-        for ((primary, before), after) in self.primaries.iter().zip(&self.infos).zip(infos) {
-            let count = number(&after, "evicted_keys").saturating_sub(number(before, "evicted_keys"));
-            if count > 0 {
-                println!("{} has evicted {count} keys meanwhile, because of maxmemory.", primary.address);
-            }
-        }
+        let reports: Vec<_> = self.primaries.iter().zip(&self.infos).collect();
+        in_parallel(&reports, |(primary, info)| {
+            Evictions::from_info(info).print_new(&mut Client::connect(&primary.address, self.credentials)?)
+        });
     }
 }
 

@@ -8,11 +8,13 @@
 //!     `turn`              `survey`             `create` or `shrink`        `step`
 //! ```
 //!
-//! They store nothing, and each choice depends only on the survey. So a command that runs again continues the work.
+//! Each choice depends only on the survey, which includes the marks of unfinished moves (`mark`). So a command that
+//! runs again continues the work.
 //! Only `shrink` removes a node that still exists.
 
 mod arguments;
 mod create;
+mod mark;
 mod memory;
 mod obstacle;
 mod rounds;

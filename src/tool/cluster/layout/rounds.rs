@@ -22,7 +22,7 @@ const QUIET_MS: u64 = 3000;
 /// Time for steps to show their result before they run again. A manual failover can take this long.
 const REPEAT_MS: u64 = 5000;
 
-type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
+pub(super) type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
 
 pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
     run(arguments, LayoutCommand::Create, super::create::next_steps)?;
@@ -41,16 +41,16 @@ fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> 
     let credentials = &arguments.credentials;
     credentials.connector()?;
     let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
-    let mut turn = Turn::new(command);
+    let turn = Turn::new(command, arguments);
     let mut history = History::new();
     loop {
         interrupt.check()?;
-        let taken = turn.take(&arguments.shards[0].0[0], credentials);
+        let taken = turn.take();
         let survey = Survey::read(arguments);
         history.note_state(survey.fingerprint());
         let steps = match (taken, choose(&survey)) {
             (Err(obstacle @ (Obstacle::OtherCommand | Obstacle::Shrinking)), _) => Err(obstacle),
-            (_, Ok(steps)) if steps.is_empty() => return Ok(()),
+            (Ok(()), Ok(steps)) if steps.is_empty() => return Ok(()),
             (taken, chosen) => chosen.and_then(|steps| taken.map(|()| steps)),
         };
         let obstacle = match steps {
@@ -63,7 +63,7 @@ fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> 
                     println!("{step}.");
                     step.run(credentials)
                 };
-                history.failure = steps.iter().try_for_each(run_step).err();
+                history.failure = turn.keep_during(|| steps.iter().try_for_each(run_step)).err();
                 if let Some(obstacle) = history.failure.take_if(|failure| failure.is_final()) {
                     return Err(obstacle.into());
                 }

@@ -11,6 +11,10 @@ use super::survey::{ListedNode, Other, OtherKind, Survey};
 
 /// Returns no steps if all members of the cluster are listed.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
+    // A node that joins now would stay in the cluster, although it may not be listed.
+    if let Some(node) = survey.nodes.iter().find(|node| node.members().count() < node.report.view.len()) {
+        return Err(Obstacle::DifferentView(node.address.clone()));
+    }
     let others = survey.others();
     if others.iter().all(|other| other.kind == OtherKind::Replaced) {
         // An empty node knows no members, but a missing node may know some.
@@ -57,34 +61,30 @@ fn fail_over(survey: &Survey, primary_id: &str) -> Option<Result<Step, Obstacle>
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{outcome, survey};
+    use super::super::testing::{next, survey};
     use super::*;
-
-    fn next(layout: &str, clusters: &[&str]) -> String {
-        outcome(next_steps(&survey(layout, clusters)))
-    }
 
     #[test]
     fn a_shard_leaves_after_its_slots_and_its_replica_leaves_first() {
         let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()], needs_room: true };
         assert_eq!(next_steps(&survey("ab", &["a=0-8191 b>a c=8192-16383 d>c"])), Ok(vec![drain]));
-        assert_eq!(next("ab", &["a=0-16383 b>a c d>c"]), "Remove the node d; Remove the node c");
-        assert_eq!(next("ab", &["a=0-16383 b>a c>a d>c"]), "Remove the node d; Remove the node c");
-        assert_eq!(next("ab", &["a=0-16383 b>a"]), "");
+        assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c d>c"]), "Remove the node d; Remove the node c");
+        assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c>a d>c"]), "Remove the node d; Remove the node c");
+        assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a"]), "");
     }
 
     #[test]
     fn a_listed_replica_replaces_a_primary_that_leaves() {
-        assert_eq!(next("ab", &["a>c b>c c=0-16383"]), "Make a:1 the primary of its shard");
-        assert_eq!(next("ab", &["a=0-16383 b>a c>a"]), "Remove the node c");
+        assert_eq!(next(next_steps, "ab", &["a>c b>c c=0-16383"]), "Make a:1 the primary of its shard");
+        assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c>a"]), "Remove the node c");
     }
 
     #[test]
     fn listed_nodes_may_be_missing_only_if_nothing_is_to_be_removed() {
-        assert_eq!(next("ab cd", &["a=0-16383 b>a"]), "");
-        assert_eq!(next("ay", &["a=0-16383 b>a"]), r#"Unreachable("y:1")"#);
-        assert_eq!(next("ab", &["a"]), r#"Unreachable("b:1")"#);
-        assert_eq!(next("ab", &["a", "b"]), "");
+        assert_eq!(next(next_steps, "ab cd", &["a=0-16383 b>a"]), "");
+        assert_eq!(next(next_steps, "ay", &["a=0-16383 b>a"]), r#"Unreachable("y:1")"#);
+        assert_eq!(next(next_steps, "ab", &["a"]), r#"Unreachable("b:1")"#);
+        assert_eq!(next(next_steps, "ab", &["a", "b"]), "");
     }
 
     #[test]
@@ -96,19 +96,26 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_is_joining_is_awaited() {
+        let mut survey = survey("a", &["a=0-16383 b"]);
+        survey.nodes[0].report.view[1].flags = vec!["handshake".into()];
+        assert_eq!(next_steps(&survey), Err(Obstacle::DifferentView("a:1".into())));
+    }
+
+    #[test]
     fn a_replaced_id_is_removed_only_to_allow_moves() {
-        assert_eq!(next("ab", &["a=0-16383 B>a", "b"]), "");
-        assert_eq!(next("ab", &["a=0-8191 B>a c=8192-16383", "b"]), "Remove the node B");
-        assert_eq!(next("ab", &["A=0-8191 b>A c=8192-16383", "a"]), r#"LostPrimary("A")"#);
+        assert_eq!(next(next_steps, "ab", &["a=0-16383 B>a", "b"]), "");
+        assert_eq!(next(next_steps, "ab", &["a=0-8191 B>a c=8192-16383", "b"]), "Remove the node B");
+        assert_eq!(next(next_steps, "ab", &["A=0-8191 b>A c=8192-16383", "a"]), r#"LostPrimary("A")"#);
     }
 
     #[test]
     fn a_node_that_has_missed_its_removal_is_refused_by_name() {
-        assert_eq!(next("ad", &["a=0-16383", "a=0-8191 c=8192-16383 d>c"]), r#"Removed("d:1")"#);
+        assert_eq!(next(next_steps, "ad", &["a=0-16383", "a=0-8191 c=8192-16383 d>c"]), r#"Removed("d:1")"#);
     }
 
     #[test]
     fn nodes_of_two_clusters_are_not_removed() {
-        assert_eq!(next("a c", &["a=0-16383", "c=0-16383 d>c"]), r#"DifferentView("c:1")"#);
+        assert_eq!(next(next_steps, "a c", &["a=0-16383", "c=0-16383 d>c"]), r#"DifferentView("c:1")"#);
     }
 }

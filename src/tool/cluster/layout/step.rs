@@ -3,9 +3,11 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use super::mark;
 use super::memory::MemoryReports;
 use super::obstacle::Obstacle;
 use super::survey::Other;
+use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::cluster::{Credentials, members, rebalance};
@@ -99,9 +101,15 @@ fn balance(
             members::copy_functions(&mut from?, &mut to?)?;
         }
     }
+    let kept = || primaries.iter().filter(|primary| is_kept(primary));
+    for target in kept().filter(|primary| primary.slot_count() < SLOT_COUNT / ids.len()) {
+        mark::set(&mut Client::connect(&target.address, credentials)?)?;
+    }
     let result = rebalance::balance(credentials, &primaries, &weights, &Default::default());
     memory.print_evictions();
-    result.map(|_| None)
+    result?;
+    kept().try_for_each(|primary| mark::remove(&mut Client::connect(&primary.address, credentials)?))?;
+    Ok(None)
 }
 
 impl fmt::Display for Step {

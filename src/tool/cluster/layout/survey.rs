@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use super::arguments::LayoutArguments;
+use super::mark;
 use super::obstacle::Obstacle;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel, split_address};
@@ -20,6 +21,8 @@ pub(super) struct ListedNode {
     /// Its own line of CLUSTER NODES.
     pub own: NodeView,
     pub report: NodeReport,
+    /// True for a primary that has got slots from a command that has not finished.
+    pub has_mark: bool,
 }
 
 impl ListedNode {
@@ -27,7 +30,8 @@ impl ListedNode {
         let mut client = Client::connect_within(address, credentials, REPORT_TIMEOUT)?;
         let report = NodeReport::read(&mut client)?;
         let own = report.myself().cloned().ok_or_else(|| Obstacle::DifferentView(address.into()))?;
-        Ok(ListedNode { address: address.into(), shard, peer: client.peer()?, own, report })
+        let has_mark = own.slot_count() > 0 && mark::exists(&mut client)?;
+        Ok(ListedNode { address: address.into(), shard, peer: client.peer()?, own, report, has_mark })
     }
 
     /// Returns the nodes that this node knows, including itself. A node in a handshake has no real id yet.

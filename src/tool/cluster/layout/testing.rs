@@ -4,6 +4,7 @@
 //! `A` is an earlier node with the host name `a`.
 
 use super::obstacle::Obstacle;
+use super::rounds::Chooser;
 use super::step::Step;
 use super::survey::{ListedNode, Survey};
 use crate::tool::cluster::view::{NodeReport, NodeView, parse_range};
@@ -43,10 +44,16 @@ pub fn survey(layout: &str, clusters: &[&str]) -> Survey {
                 peer: ([127, 0, 0, 1], 1).into(),
                 own: own.clone(),
                 report,
+                has_mark: false,
             });
         }
     }
     survey
+}
+
+/// Returns the steps or the obstacle that `choose` finds in a [`survey`].
+pub fn next(choose: Chooser, layout: &str, clusters: &[&str]) -> String {
+    outcome(choose(&survey(layout, clusters)))
 }
 
 pub fn outcome(next: Result<Vec<Step>, Obstacle>) -> String {
