@@ -1,7 +1,6 @@
-//! Reads the JSON body of a request with a bounded amount of memory. This memory counts for `maxmemory`.
+//! Reads the JSON body of a request with a bounded amount of memory.
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
 use serde_json::Value;
@@ -14,17 +13,20 @@ use super::routes::READ_TIMEOUT;
 const VALUES_MAX: usize = 10_000;
 const OBJECTS_MAX: usize = 16;
 
-pub(super) async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes, HttpError> {
-    let too_large = HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {bytes_max} bytes."));
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large);
+pub(super) async fn read(body: Incoming, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
+    let too_late = |_| HttpError::new(StatusCode::REQUEST_TIMEOUT, "The body has not arrived in time.");
+    timeout(READ_TIMEOUT, copy_frames(body, bytes_max)).await.map_err(too_late)?
+}
+
+/// Copies each frame at once. A frame keeps a whole read buffer in memory, even if it has only one byte.
+async fn copy_frames(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
+    let mut bytes = Vec::new();
+    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= bytes_max as u64 {
+        let Some(frame) = body.frame().await else { return Ok(bytes) };
+        let frame = frame.map_err(|error| HttpError::bad_request(error.to_string()))?;
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
     }
-    match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large),
-        Ok(Err(error)) => Err(HttpError::bad_request(error.to_string())),
-        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "The body has not arrived in time.")),
-    }
+    Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {bytes_max} bytes.")))
 }
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Value, HttpError> {

@@ -108,6 +108,8 @@ async fn serve(socket: TcpStream, acceptor: Arc<Acceptor>, is_working: Arc<Atomi
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).max_buf_size(HEAD_BYTES_MAX).half_close(true);
+    // Otherwise hyper copies each response, and the copy counts for `maxmemory`.
+    builder.writev(true);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     if timeout(KEEP_ALIVE, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 use super::response::{HttpError, Response, TEXT, respond};
 use super::visitor::{HttpPeer, Visitor};
 use super::{api, body, files, headers, metrics, probes};
+use crate::base::memory::{self, Gauge};
 
 /// Time limit for reading the head of a request. The body has the same limit.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,6 +34,19 @@ static WORK_PERMITS: Semaphore = Semaphore::const_new(16);
 static DATA_PERMITS: Semaphore = Semaphore::const_new(8);
 /// Limits the bodies above [`BODY_BYTES_MAX`] in memory. Only a visitor who has logged in may send one.
 static LARGE_BODY_PERMITS: Semaphore = Semaphore::const_new(2);
+
+/// The body of a response, until it is sent. It does not count for `maxmemory`, so the permits limit its memory.
+struct Output {
+    text: String,
+    _uncounted: Gauge,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl AsRef<[u8]> for Output {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
 
 pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
@@ -66,7 +81,8 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
         };
         let mut large_permit = None;
         if is_large && bytes_max > BODY_BYTES_MAX {
-            run(peer.clone(), head, permits, |visitor| visitor.require_login().map(|()| String::new())).await?;
+            // This only checks the login.
+            run(peer.clone(), head, permits, |_| Ok(String::new())).await?;
             large_permit = Some(acquire(&LARGE_BODY_PERMITS).await?);
         }
         let input = body::read(body, bytes_max).await?;
@@ -103,13 +119,13 @@ async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>
     permit.ok_or_else(|| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running."))
 }
 
-/// Logs the visitor in, and calls `work` on a thread that may block.
+/// Logs the visitor in, and calls `work` on a thread that may block. The memory of `work` evicts no keys.
 async fn run(
     peer: Arc<HttpPeer>,
     head: &Parts,
     permits: &'static Semaphore,
     work: impl FnOnce(&mut Visitor) -> Result<String, HttpError> + Send + 'static,
-) -> Result<String, HttpError> {
+) -> Result<Bytes, HttpError> {
     let invalid = || HttpError::new(StatusCode::UNAUTHORIZED, "Use basic authentication, with UTF-8.");
     let login =
         head.headers.get(AUTHORIZATION).map(|header| headers::parse_login(header.as_bytes()).ok_or_else(invalid));
@@ -117,8 +133,11 @@ async fn run(
     let (permit, is_working) = (acquire(permits).await?, peer.is_working.clone());
     is_working.store(true, Ordering::Relaxed);
     let job = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        work(&mut peer.log_in(login)?)
+        memory::run_job(|| {
+            let (text, mut uncounted) = (work(&mut peer.log_in(login)?)?, Gauge::default());
+            uncounted.set(text.capacity() as u64);
+            Ok(Bytes::from_owner(Output { text, _uncounted: uncounted, _permit: permit }))
+        })
     });
     let outcome = timeout(WORK_TIMEOUT, job).await;
     is_working.store(false, Ordering::Relaxed);

@@ -43,17 +43,6 @@ pub(super) struct Visitor {
     pub engine: Arc<Engine>,
 }
 
-impl Visitor {
-    /// Fails if the server needs a password, and the request has none.
-    pub fn require_login(&mut self) -> Result<(), HttpError> {
-        // HELLO needs no permission.
-        match self.client.run(&["HELLO"]) {
-            Err(error) if error.code() == "NOAUTH" => Err(error.into()),
-            Ok(_) | Err(_) => Ok(()),
-        }
-    }
-}
-
 impl HttpPeer {
     pub fn new(stream: &AsyncStream, acceptor: Arc<Acceptor>, is_working: Arc<AtomicBool>) -> io::Result<HttpPeer> {
         let encryption = match (stream.has_tls(), stream.has_peer_certificate()) {
@@ -72,6 +61,7 @@ impl HttpPeer {
     }
 
     /// Connects to this server. `login` is the user and the password of the request.
+    /// Fails if the server needs a password, and the request has none.
     pub fn log_in(&self, login: Option<(String, String)>) -> Result<Visitor, HttpError> {
         let tls = &self.engine().tls;
         let (transport, user, connector) = match &self.encryption {
@@ -89,11 +79,15 @@ impl HttpPeer {
             };
             return Err(HttpError::new(StatusCode::FORBIDDEN, reason));
         }
+        let is_known = login.is_some() || user.is_some() || self.engine().users.default_user().allows_anonymous();
         let user_name = user.as_ref().map_or("default".into(), |user| String::from_utf8_lossy(&user.name).into_owned());
         let (address, peer) = (format!("{}:{port}", self.local.ip()), Peer::Tcp { peer: self.peer, local: self.local });
         let (is_local, failed) = (peer.is_local(), |error: io::Error| ToolError::connection(&address, &error));
         let stream = self.acceptor.connect_for(peer, transport, user).map_err(failed)?;
         let stream = stream.map_err(|text| ToolError::Reply { address: address.clone(), text })?;
+        if !is_known {
+            return Err(HttpError::new(StatusCode::UNAUTHORIZED, "NOAUTH Log in with a user and its password."));
+        }
         let mut client = Client::in_process(&address, stream).map_err(failed)?;
         if let Some((user, password)) = &login {
             client.run(&["AUTH", user, password])?;

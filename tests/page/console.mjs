@@ -55,6 +55,19 @@ withCluster("the console", () => {
     await page.locator("#console-node").selectOption("");
   });
 
+  test("several pasted lines do not become one command", async () => {
+    const paste = async (text) => {
+      await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+      await page.evaluate((text) => navigator.clipboard.writeText(text), text);
+      await input().press("Control+V");
+    };
+    await input().fill("");
+    await paste("DEL a\nGET n");
+    await see("#console-hint", "Paste one line at a time");
+    await paste("GET n\n");
+    assert.equal((await input().inputValue()).trim(), "GET n");
+  });
+
   test("a transaction runs on EXEC", async () => {
     for (const [text, expected] of [
       ["MULTI", "OK"],

@@ -39,10 +39,14 @@ async function openKey(pattern, name = pattern) {
   await page.locator("#key:not([aria-busy=true])").waitFor();
 }
 
-/** Opens a dialog with the button, fills its fields, and confirms it. */
-async function submit(name, ...values) {
+/** Opens a dialog with the button, and fills its fields. */
+async function fillDialog(name, ...values) {
   await click(name, "#key");
   for (const [at, value] of values.entries()) await page.locator("#editor textarea").nth(at).fill(value);
+}
+
+async function submit(name, ...values) {
+  await fillDialog(name, ...values);
   await page.locator("#editor-confirm").click();
 }
 
@@ -50,6 +54,23 @@ async function change(name, ...values) {
   await submit(name, ...values);
   await page.locator("#editor").waitFor({ state: "hidden" });
   await page.locator("#key:not([aria-busy=true])").waitFor();
+}
+
+/** Runs the commands while the dialog is open, and expects that the page then refuses the change. */
+async function refuseAfter(commands, reason, name, ...values) {
+  await fillDialog(name, ...values);
+  line(commands);
+  const before = line("DUMP small");
+  await page.locator("#editor-confirm").click();
+  await see("#editor-error", reason);
+  await click("Cancel");
+  assert.equal(line("DUMP small"), before, name);
+}
+
+/** Creates the key `small` with the commands, and opens it. */
+async function openSmall(commands) {
+  line(`DEL small\n${commands}`);
+  await openKey("small");
 }
 
 /** Returns the first column of all pages of the open key. */
@@ -111,7 +132,7 @@ withCluster("the keys", () => {
     await click("Change the value");
     line("SET user:7 other");
     await click("Save");
-    await see("#editor-error", "Another client has changed the value");
+    await see("#editor-error", "The value has changed");
     await click("Cancel");
     await change("Delete the key");
     await see("#key", "This key does not exist.");
@@ -181,8 +202,16 @@ withCluster("the keys", () => {
         vectorset: "VADD small VALUES 2 1 1 only",
         series: "TS.ADD small 5 1",
       };
-      line(`DEL small\n${create[type]}`);
-      await openKey("small");
+      await openSmall(create[type]);
+      await click(`Delete ${name}`, "#key");
+      const isWarned = (await page.locator("#editor-note").textContent()).includes("the key is deleted too");
+      await click("Cancel");
+      await change(`Delete ${name}`);
+      assert.equal(cli(7001, "EXISTS", "small"), isWarned ? "0" : "1");
+      await openSmall(create[type]);
+      if (added.length)
+        await refuseAfter("PEXPIREAT small 1", "The key has changed", `Add ${name.split(" ")[0]}`, ...added);
+      await openSmall(create[type]);
       if (changed.length) await change(`Change ${name}`, ...changed);
       if (added.length) await change(`Add ${name.split(" ")[0]}`, ...added);
       assert.deepEqual(
@@ -208,9 +237,78 @@ withCluster("the keys", () => {
     assert.equal(cli(7001, "LRANGE", "queue", 0, -1), "a\nb");
     line("LPUSH queue first");
     await submit("Delete element 1");
-    await see("#editor-error", "Another client has changed the list");
+    await see("#editor-error", "The value has changed");
     await click("Cancel");
     assert.equal(cli(7001, "LLEN", "queue"), "3");
+  });
+
+  test("a change does not overwrite or bring back what another client has changed", async () => {
+    for (const [create, other, ...dialog] of [
+      ["HSET small a 1 b 2", "HSET small a 3", "Change field a", "7"],
+      ["ZADD small 1 a 2 b", "ZINCRBY small 1 a", "Change member a", "7"],
+      ["ARSET small 0 a b", "ARDEL small 0", "Change element 0", "7"],
+      ["ARSET small 0 a b", "ARSET small 0 c", "Delete element 0"],
+      ["VADD small VALUES 2 1 1 a", "VSETATTR small a {}", "Change element a", '{"a":7}'],
+      ["TS.ADD small 5 1", "TS.DEL small 5 5", "Change sample 5", "7"],
+      ["JSON.SET small $ [[1]]", "JSON.ARRINSERT small $ 0 []", "Add to $[0]", "7"],
+    ]) {
+      await openSmall(create);
+      await refuseAfter(other, "The value has changed", ...dialog);
+    }
+    await openSmall("SET small 1");
+    await refuseAfter("DEL small\nRPUSH small a", "The key has changed", "Delete the key");
+  });
+
+  test("the settings of a series do not alter a change, and the dialog names the retention", async () => {
+    await openSmall("TS.ADD small 5 1 DUPLICATE_POLICY LAST IGNORE 10 10");
+    await fillDialog("Add sample");
+    await see("#editor-note", "retention");
+    await click("Cancel");
+    await refuseAfter("PING", "BLOCK", "Add sample", "5", "70");
+    for (const value of ["2", "0.5"]) {
+      await change("Change sample 5", value);
+      assert.equal(cli(7001, "TS.GET", "small"), `5\n${value}`);
+    }
+  });
+
+  test("a backslash is not dropped from a value with escapes", async () => {
+    await openSmall(String.raw`SET small "a\r\n"`);
+    await refuseAfter("PING", "for a backslash", "Change the value", String.raw`C:\data`);
+    await change("Change the value", String.raw`C:\\data\r`);
+    assert.equal(line("GET small"), String.raw`"C:\\data\r"`);
+  });
+
+  test("the end of a slow change leaves a later dialog open", async () => {
+    await openSmall("SET small 1");
+    await fillDialog("Change the value", "2");
+    let release;
+    const released = new Promise((resolve) => {
+      release = resolve;
+    });
+    await page.route("**/api/run", (route) => released.then(() => route.continue()), { times: 1 });
+    await click("Save");
+    await click("Cancel");
+    await fillDialog("Change the expiry", "500");
+    release();
+    await see("#key pre", "2");
+    await click("Save");
+    await see("#key dd", "in 8 min");
+  });
+
+  test("the removal of the last value of a JSON document keeps the key and its expiry", async () => {
+    for (const [json, path, rest] of [
+      ["[[1]]", "$[0]", "[]"],
+      ['{"a":{"b":1}}', '$["a"]', "{}"],
+      [String.raw`{"é\"\\":1}`, String.raw`$["é\"\\"]`, "{}"],
+      ['{"__proto__":1}', '$["__proto__"]', "{}"],
+    ]) {
+      await openSmall(`JSON.SET small $ '${json}'\nEXPIRE small 900`);
+      await change(`Delete ${path}`);
+      assert.equal(cli(7001, "JSON.GET", "small"), rest);
+      await change("Change $", "[1]");
+      assert.ok(cli(7001, "TTL", "small") > 0);
+    }
+    line("DEL small");
   });
 
   test("a compact hash with very many fields is shown", async () => {
@@ -248,7 +346,7 @@ withCluster("the keys", () => {
     await click("Cancel");
     line("JSON.ARRINSERT order $.items 0 7");
     await submit('Delete $["items"][1]');
-    await see("#editor-error", "Another client has changed the value");
+    await see("#editor-error", "The value has changed");
     await click("Cancel");
   });
 
@@ -360,6 +458,14 @@ withCluster("the keys", () => {
     await capture("keys-phone");
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360);
     await page.setViewportSize({ width: 1280, height: 800 });
+  });
+
+  test("a user without transactions cannot delete an element of a list by halves", async () => {
+    for (const port of PORTS) cli(port, "ACL", "SETUSER", "writer", "on", ">w", "~*", "+@all", "-multi", "-lrem");
+    await logIn("writer", "w");
+    await openSmall("RPUSH small a b");
+    await refuseAfter("PING", "NOPERM", "Delete element 0");
+    await open("keys");
   });
 
   test("a user reads and changes only what its rules allow", async () => {

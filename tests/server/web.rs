@@ -48,7 +48,7 @@ fn start(arguments: &[&str]) -> (Server, String) {
 
 #[test]
 fn a_large_body_needs_a_login_and_few_values() {
-    let (_server, address) = start(&["--requirepass", "secret"]);
+    let (_server, address) = start(&["--requirepass", "secret", "--rename-command", "HELLO", ""]);
     // The server answers before the body arrives.
     let head = "POST /api/run HTTP/1.0\r\nX-Cairn-Page: 1\r\nContent-Length: 900000\r\n\r\n";
     assert_eq!(send(&address, head).0, 401);
@@ -56,6 +56,32 @@ fn a_large_body_needs_a_login_and_few_values() {
     let commands = json!([["SET", "k", "{,".repeat(100_000)], ["STRLEN", "k"]]);
     let output = post(&address, "run", ":secret", json!({ "node": "", "db": "0", "commands": commands }));
     assert_eq!(output.unwrap()["replies"][1]["integer"], "200000");
+}
+
+#[test]
+fn requests_and_unread_responses_evict_no_keys() {
+    let (server, address) = start(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    client.run("SETRANGE zeros 60000 x");
+    let used_bytes: u64 = client.info("memory", "used_memory").parse().unwrap();
+    assert_eq!(client.run(&format!("CONFIG SET maxmemory {}", used_bytes + (6 << 20))), Reply::ok());
+    let connect = |rest: &str| {
+        let mut socket = TcpStream::connect(&address).unwrap();
+        socket.set_read_timeout(Some(SILENT_TIMEOUT)).unwrap();
+        write!(socket, "POST /api/run HTTP/1.1\r\nX-Cairn-Page: 1\r\nConnection: close\r\n{rest}").unwrap();
+        socket
+    };
+    // Each frame of this body has one byte.
+    let mut unfinished = connect("Transfer-Encoding: chunked\r\n\r\n");
+    unfinished.write_all("1\r\n \r\n".repeat(300_000).as_bytes()).unwrap();
+    // JSON needs six bytes for each zero, so this response has 12 MB.
+    let input = json!({ "node": "", "db": "0", "commands": vec![["GET", "zeros"]; 33] }).to_string();
+    let mut unread = connect(&format!("Content-Length: {}\r\n\r\n{input}", input.len()));
+    let mut status = [0; 12];
+    unread.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(client.run("SET other 1"), Reply::ok());
+    assert_eq!(client.info("stats", "evicted_keys"), "0");
 }
 
 #[test]

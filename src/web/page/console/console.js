@@ -92,6 +92,12 @@ export function showConsoleNodes(nodes) {
 }
 
 input.oninput = showHint;
+// The browser joins pasted lines with spaces. After DEL, the words of the next line would be names of keys.
+input.onpaste = (event) => {
+  if (!/[\r\n]/.test(event.clipboardData?.getData("text").trim() ?? "")) return;
+  event.preventDefault();
+  update(byId("console-hint"), element("span.warn", "The text has several lines. Paste one line at a time."));
+};
 input.onkeydown = (event) => {
   if (event.key === "ArrowUp" || event.key === "ArrowDown") recall(event.key === "ArrowUp" ? -1 : 1);
   else if (event.key !== "Tab" || event.shiftKey || !complete()) return;

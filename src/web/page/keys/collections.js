@@ -5,7 +5,6 @@ import {
   cell,
   checked,
   itemsOf,
-  lengthOf,
   numberOf,
   omittedOf,
   pairsOf,
@@ -16,6 +15,7 @@ import {
 } from "../commands.js";
 import { element } from "../dom.js";
 import { bytes, timeLeft } from "../format.js";
+import { checkUnchanged, outdated } from "./open_key.js";
 
 /** @typedef {(key: import("./open_key.js").OpenKey) => import("./element_table.js").Collection} Describe */
 
@@ -54,18 +54,15 @@ export const hash = (key) => ({
     const rows = names.map((name) => {
       const [field, at] = [textOf(name), fields.indexOf(textOf(name))];
       const [value, leftMs] = [values[short.indexOf(field)], numberOf(itemsOf(expiries[0])[at])];
-      /** HSET would remove the expiry of the field, and bring back a field that has expired. @param {string[]} values */
-      const apply = async ([text]) => {
-        const isUnchanged = (await key.run("HGET", field)) === value;
-        if (!isUnchanged || !numberOf(await key.run("HSETEX", "FXX", "KEEPTTL", "FIELDS", 1, field, text))) {
-          throw new Error("The field has changed or expired. Cancel, and refresh the key.");
-        }
+      /** HSET would remove the expiry of the field, and bring back a field that has expired. @param {string} text */
+      const write = async (text) => {
+        if (!numberOf(await key.run("HSETEX", "FXX", "KEEPTTL", "FIELDS", 1, field, text))) throw outdated("value");
       };
       const size = at < 0 ? "" : `${bytes(numberOf(lengths[at]))}, too long to show`;
       return {
         name,
         cells: [value === undefined ? element("span.muted", size) : cell(value), leftMs >= 0 ? timeLeft(leftMs) : ""],
-        change: { fields: { Value: value }, apply },
+        change: { label: "Value", value, read: () => key.run("HGET", field), write },
         remove: () => key.run("HDEL", field),
       };
     });
@@ -79,6 +76,22 @@ export const hash = (key) => ({
   },
 });
 
+/**
+ * No command removes an element by its index. So the element first gets a value that no other element has.
+ * @param {import("./open_key.js").OpenKey} key
+ * @param {number} index
+ * @param {Reply} value
+ */
+async function removeFromList({ db, name }, index, value) {
+  /** @param {Word[][]} commands */
+  const transact = async (...commands) =>
+    itemsOf((await runAll(db, [["MULTI"], ...commands, ["EXEC"]])).at(-1)).map(checked);
+  // Other clients can shift the elements. The read also fails if the user may not use MULTI, and LSET would run alone.
+  checkUnchanged((await transact(["LINDEX", name, index]))[0], value);
+  const mark = `deleted-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+  await transact(["LSET", name, index, mark], ["LREM", name, 1, mark]);
+}
+
 /** @type {Describe} */
 export const list = (key) => ({
   noun: "element",
@@ -88,24 +101,16 @@ export const list = (key) => ({
     const start = Number(place);
     const rows = itemsOf(await key.run("LRANGE", start, start + count - 1)).map((value, at) => {
       const index = start + at;
-      /** Other clients can shift the elements. @param {Word[][]} commands */
-      const ifUnchanged = async (...commands) => {
-        const now = await key.run("LINDEX", index);
-        if (now === null || !textOf(now).startsWith(textOf(value)) || lengthOf(now) !== lengthOf(value)) {
-          throw new Error("Another client has changed the list. Cancel, and refresh the key.");
-        }
-        itemsOf((await runAll(key.db, commands)).at(-1)).forEach(checked);
-      };
-      // No command removes an element by its index. So the element first gets a value that no other element has.
-      const mark = `deleted-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
       return {
         name: String(index),
         cells: [cell(value)],
         change: {
-          fields: { Value: value },
-          apply: (/** @type {string[]} */ [text]) => ifUnchanged(["LSET", key.name, index, text]),
+          label: "Value",
+          value,
+          read: () => key.run("LINDEX", index),
+          write: (/** @type {string} */ text) => key.run("LSET", index, text),
         },
-        remove: () => ifUnchanged(["MULTI"], ["LSET", key.name, index, mark], ["LREM", key.name, 1, mark], ["EXEC"]),
+        remove: () => removeFromList(key, index, value),
       };
     });
     return { rows, next: nextRank(start + rows.length, key.length) };
@@ -142,8 +147,10 @@ export const sortedSet = (key) => ({
       name,
       cells: [brief(score)],
       change: {
-        fields: { Score: score },
-        apply: (/** @type {string[]} */ [text]) => key.run("ZADD", "XX", text.trim(), textOf(name)),
+        label: "Score",
+        value: score,
+        read: () => key.run("ZSCORE", textOf(name)),
+        write: (/** @type {string} */ text) => key.run("ZADD", "XX", text.trim(), textOf(name)),
       },
       remove: () => key.run("ZREM", textOf(name)),
     }));
@@ -163,6 +170,7 @@ export const stream = (key) => ({
   noun: "entry",
   heads: ["Id, newest first", "Fields"],
   first: "+",
+  canBeEmpty: true,
   async read(end, count) {
     const reply = await key.run("XREVRANGE", end, "-", "COUNT", count);
     const entries = itemsOf(reply).filter((entry) => itemsOf(entry).length);
@@ -187,11 +195,15 @@ export const array = (key) => ({
     const reply = await key.run("ARSCAN", start, ARRAY_INDEX_MAX, "LIMIT", count);
     const rows = itemsOf(reply).map((pair) => {
       const [name, value] = [textOf(itemsOf(pair)[0]), itemsOf(pair)[1]];
+      const read = () => key.run("ARGET", name);
       return {
         name,
         cells: [cell(value)],
-        change: { fields: { Value: value }, apply: (/** @type {string[]} */ [text]) => key.run("ARSET", name, text) },
-        remove: () => key.run("ARDEL", name),
+        change: { label: "Value", value, read, write: (/** @type {string} */ text) => key.run("ARSET", name, text) },
+        async remove() {
+          checkUnchanged(await read(), value);
+          await key.run("ARDEL", name);
+        },
       };
     });
     const hasMore = rows.length < key.length && rows.length + omittedOf(reply) >= count;
@@ -230,8 +242,12 @@ export const vectorSet = (key) => ({
           cell(attributes[at]),
         ],
         change: {
-          fields: { "Attributes, as JSON": attributes[at] === null ? "" : attributes[at] },
-          apply: (/** @type {string[]} */ [text]) => key.run("VSETATTR", textOf(name), text),
+          label: "Attributes, as JSON",
+          value: attributes[at] === null ? "" : attributes[at],
+          read: async () => (await key.run("VGETATTR", textOf(name))) ?? "",
+          async write(/** @type {string} */ text) {
+            if (!numberOf(await key.run("VSETATTR", textOf(name), text))) throw outdated("value");
+          },
         },
         remove: () => key.run("VREM", textOf(name)),
       };

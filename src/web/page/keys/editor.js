@@ -16,7 +16,14 @@ import { byId, element, inputById, update } from "../dom.js";
 const KEPT = "\n\t";
 
 const dialog = /** @type {HTMLDialogElement} */ (byId("editor"));
-const escapes = inputById("editor-escapes");
+const [form, escapes] = [byId("editor-form"), inputById("editor-escapes")];
+
+/** Fails for a backslash that begins no escape, because `fromEscapes` would drop it. @param {string} text */
+function checkEscapes(text) {
+  if (text.replace(/\\(x[0-9a-fA-F]{2}|[nrt\\])/g, "").includes("\\")) {
+    throw new Error(String.raw`Write \\ for a backslash. The other escapes are \n, \r, \t and bytes such as \xff.`);
+  }
+}
 
 /** @param {Change} change @param {() => void} done Runs after a successful change. */
 export function ask({ title, note, fields, apply }, done) {
@@ -45,18 +52,25 @@ export function ask({ title, note, fields, apply }, done) {
     className: fields ? "primary" : "primary danger",
     disabled: false,
   });
-  byId("editor-form").onsubmit = async (event) => {
+  /** @param {SubmitEvent} event */
+  const submit = async (event) => {
     event.preventDefault();
     confirm.disabled = true;
+    let reason = "";
     try {
+      if (escapes.checked) for (const area of areas) checkEscapes(area.value);
       await apply(read(escapes.checked));
-      dialog.close();
       done();
     } catch (error) {
-      update(byId("editor-error"), reasonOf(error));
+      reason = reasonOf(error);
     }
+    // The user can cancel a slow change, and begin another change.
+    if (form.onsubmit !== submit) return;
     confirm.disabled = false;
+    if (reason) update(byId("editor-error"), reason);
+    else dialog.close();
   };
+  form.onsubmit = submit;
   dialog.showModal();
   (areas[0] ?? byId("editor-cancel")).focus();
 }

@@ -5,7 +5,16 @@ import { brief } from "../commands.js";
 import { button, element } from "../dom.js";
 import { bytes, counted, exact } from "../format.js";
 import { Pager } from "../pager.js";
-import { childPath, indented, PAGE_CHILDREN, readChildren, readValues } from "./json_values.js";
+import {
+  childPath,
+  indented,
+  isSimplePath,
+  PAGE_CHILDREN,
+  readChildren,
+  readValues,
+  removeValue,
+} from "./json_values.js";
+import { outdated } from "./open_key.js";
 
 /** @typedef {import("./json_values.js").JsonValue} JsonValue */
 /** @typedef {import("./open_key.js").OpenKey} OpenKey */
@@ -33,6 +42,15 @@ function actions(key, value) {
     if (target === null) throw new Error("No path can select a name that begins with a space.");
     if (!(await key.run("JSON.SET", target, json, condition))) throw new Error(refusal);
   };
+  /** Other clients can shift the elements of an array, so that the path selects another value. */
+  const checkPath = async () => {
+    const [now] = await readValues(key, [{ name: value.name, path }]);
+    const isSame = now?.type === type && now.length === value.length && (!text || !now.text || now.text === text);
+    if (!isSame) throw outdated("value");
+  };
+  /** @param {string} label @param {import("./editor.js").Change} change */
+  const offer = (label, change) =>
+    buttons.append(key.action(label, { ...change, apply: (values) => checkPath().then(() => change.apply(values)) }));
   /** @type {Record<string, Omit<import("./editor.js").Change, "title">>} */
   const additions = {
     object: {
@@ -41,22 +59,15 @@ function actions(key, value) {
     },
     array: { fields: { "Value, as JSON": "" }, apply: ([json]) => key.run("JSON.ARRAPPEND", path, json) },
   };
-  if (type in additions) buttons.append(key.action("Add…", { title: `Add to ${title}`, ...additions[type] }));
-  /** Other clients can shift the elements of an array, so that the path selects another value. */
-  const checkUnchanged = async () => {
-    const [now] = await readValues(key, [{ name: value.name, path }]);
-    const isSame = now?.type === type && now.length === value.length && (!text || !now.text || now.text === text);
-    if (!isSame) throw new Error("Another client has changed the value. Cancel, and refresh the key.");
-  };
+  if (type in additions) offer("Add…", { title: `Add to ${title}`, ...additions[type] });
   if (text !== undefined) {
-    /** @param {string[]} values */
-    const apply = ([json]) => checkUnchanged().then(() => set(path, json, "XX", "The value no longer exists."));
-    buttons.append(
-      key.action("Change…", { title: `Change ${title}`, fields: { "Value, as JSON": indented(text) }, apply }),
-    );
+    offer("Change…", {
+      title: `Change ${title}`,
+      fields: { "Value, as JSON": indented(text) },
+      apply: ([json]) => set(path, json, "XX", "The value no longer exists."),
+    });
   }
-  const remove = () => checkUnchanged().then(() => key.run("JSON.DEL", path));
-  if (path !== "$") buttons.append(key.action("Delete…", { title: `Delete ${title}`, apply: remove }));
+  if (path !== "$") offer("Delete…", { title: `Delete ${title}`, apply: () => removeValue(key, path) });
   return buttons;
 }
 
@@ -103,7 +114,7 @@ export function jsonView(key) {
   let path = "$";
   const tree = new Pager(0, async () => {
     // A change applies to each value of its path, so the tree shows only paths with one value.
-    if (!/^\$(\.\w+|\[\d+\]|\["([^"\\]|\\.)*"\])*$/s.test(path)) {
+    if (!isSimplePath(path)) {
       throw new Error('Use a path with only names and indexes, such as $.orders[0]["first name"].');
     }
     const [root] = await readValues(key, [{ name: path, path }]);

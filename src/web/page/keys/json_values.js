@@ -1,4 +1,4 @@
-// Reads the parts of a JSON document. A small part arrives as text. Of a large part, only one page of children arrives.
+// Reads and removes the parts of a JSON document. A small part arrives as text, and a large part page by page.
 // The texts are never parsed as numbers, because JavaScript would round large integers.
 
 import { toBytes } from "../bytes.js";
@@ -24,6 +24,12 @@ const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]|[^"[\]{},:]+/gs;
 const TYPES_BY_START = { "{": "object", "[": "array", '"': "string", t: "boolean", f: "boolean", n: "null" };
 /** @type {Record<string, string>} */
 const LENGTH_COMMANDS = { object: "JSON.OBJLEN", array: "JSON.ARRLEN", string: "JSON.STRLEN" };
+
+/** One name or one index in a path. */
+const STEP = /\.\w+|\[\d+\]|\["(?:[^"\\]|\\.)*"\]/gs;
+
+/** Returns true if the path has only names and indexes, so that it selects at most one value. @param {string} path */
+export const isSimplePath = (path) => `$${path.match(STEP)?.join("") ?? ""}` === path;
 
 /** Returns the path of a child. A path ignores the spaces at the start of a name. @param {JsonValue} parent @param {string} name */
 export function childPath({ path, type }, name) {
@@ -135,4 +141,18 @@ export async function readChildren(key, parent, start) {
     path: typeof name === "string" ? childPath(parent, name) : null,
   }));
   return { children: await readValues(key, places), listed };
+}
+
+/**
+ * Removes a value below the root. JSON.DEL would delete the key with the last child of the root.
+ * @param {OpenKey} key
+ * @param {string} path
+ */
+export async function removeValue(key, path) {
+  const [root] = path.match(STEP)?.length === 1 ? await readValues(key, [{ name: "$", path: "$" }]) : [];
+  if (root?.length !== 1) return key.run("JSON.DEL", path);
+  // Unlike JSON.CLEAR, these commands keep a child that another client adds meanwhile.
+  if (root.type === "array") return key.run("JSON.ARRTRIM", "$", 1, -1);
+  const [{ name }] = (await readChildren(key, root, 0)).children;
+  return key.run("JSON.MERGE", "$", JSON.stringify({ [name]: null }));
 }

@@ -62,7 +62,7 @@ export function openKey(db, name, onFacts) {
     const length = lengthCommand ? numberOf(await key.run(lengthCommand)) : Number.NaN;
     if (own !== generation) return;
     onFacts(replies);
-    Object.assign(key, { length, memoryBytes: numberOf(replies[2]) });
+    Object.assign(key, { type, length, memoryBytes: numberOf(replies[2]) });
     const facts = { ...describe(replies), ...(unit ? { Length: counted(length, unit) } : {}), Node: address };
     if (type === "none") showHead([], element("p.muted", "This key does not exist."));
     else showHead(keyButtons(key, numberOf(replies[1])), factList(facts));

@@ -5,6 +5,7 @@ import { TEXT_BYTES_MAX, textOf } from "../commands.js";
 import { element } from "../dom.js";
 import { bytes, exact } from "../format.js";
 import { Pager } from "../pager.js";
+import { outdated } from "./open_key.js";
 
 const PART_BYTES = 16_384;
 
@@ -12,9 +13,7 @@ const PART_BYTES = 16_384;
 function editButton(key, value) {
   /** @param {string[]} values */
   const apply = async ([next]) => {
-    if (!(await key.run("SET", next, "IFEQ", value, "KEEPTTL"))) {
-      throw new Error("Another client has changed the value. Cancel, and refresh the key.");
-    }
+    if (!(await key.run("SET", next, "IFEQ", value, "KEEPTTL"))) throw outdated("value");
   };
   return key.action("Change…", { title: "Change the value", fields: { Value: value }, apply }, "button");
 }
