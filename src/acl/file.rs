@@ -93,6 +93,10 @@ fn describe(rule: &[u8], number: usize) -> String {
     let shown = String::from_utf8_lossy(rule);
     match spelling::nearest(&shown, COMMON_WORDS) {
         _ if shown.starts_with(['+', '-', '~', '%', '&']) => format!("See the rule '{shown}'."),
+        // A misspelled keyword has only letters. Any other word may be a password that lacks its `>`.
+        Some(meant) if rule.iter().all(u8::is_ascii_lowercase) => {
+            format!("See the rule '{shown}'. Did you mean '{meant}'?")
+        }
         Some(meant) => format!("See rule {number} after the name. Did you mean '{meant}'?"),
         None => format!("See rule {number} after the name."),
     }
@@ -134,7 +138,8 @@ mod tests {
                 "u.acl:1: Error in applying operation '+nosuch': Unknown command or category name in ACL. ",
             ),
             ("\nuser a secret #1", "u.acl:2: Syntax error. See rule 1 after the name. "),
-            ("user a on alkeys", "u.acl:1: Syntax error. See rule 2 after the name. Did you mean 'allkeys'? "),
+            ("user a on >secret alkeys", "u.acl:1: Syntax error. See the rule 'alkeys'. Did you mean 'allkeys'? "),
+            ("user a on allkeys7", "u.acl:1: Syntax error. See rule 2 after the name. Did you mean 'allkeys'? "),
             ("user a on %X~k", "u.acl:1: Syntax error. See the rule '%X~k'. "),
             ("user a (+get", "u.acl:1: Unmatched parenthesis in selector definition."),
         ] {

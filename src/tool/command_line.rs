@@ -112,6 +112,16 @@ mod tests {
     }
 
     #[test]
+    fn restore_asks_for_the_option_that_is_missing() {
+        for (options, expected) in [("--match k", "--server"), ("--replace", "--server"), ("--to 5", "--into")] {
+            let line = format!("cairn restore x {options}");
+            let error = ToolArguments::try_parse_from(line.split(' ')).err().unwrap().to_string();
+            let (missing, _) = error.split_once("Usage:").unwrap();
+            assert!(missing.contains(expected) && missing.matches("--").count() == 1, "{error}");
+        }
+    }
+
+    #[test]
     fn wrong_usage_has_its_own_exit_status() {
         for line in [
             "cairn",

@@ -19,6 +19,7 @@ use crate::persistence::snapshot::SnapshotFile;
 use crate::rdb::RdbDialect;
 use crate::scripting::LuaEngine;
 use crate::store::{DbIndex, EntryRef, ValueType};
+use crate::tool::plural::counted;
 use crate::types::features::Feature;
 
 /// Write an RDB file (dump.rdb) that Redis or Valkey can load
@@ -160,7 +161,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
         1 => "1 slot is missing".to_owned(),
         count => format!("{count} slots are missing"),
     };
-    println!("{} has {keys} keys in {bytes} bytes; {missing_count}", rdb.display());
+    println!("{} has {} in {bytes} bytes; {missing_count}", rdb.display(), counted(keys, "key", "keys"));
     Ok(if missing.is_empty() { ToolStatus::Intact } else { ToolStatus::Incomplete })
 }
 

@@ -18,6 +18,7 @@ use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::import::{self, ImportSource, ImportStats};
 use crate::persistence::offline_log::lenient_config;
 use crate::scripting::LuaEngine;
+use crate::tool::plural::counted;
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
@@ -92,17 +93,17 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
         }
     })?;
     println!(
-        "{} has {} keys. {} expired keys were left out, {} commands were run",
+        "{} has {}. {} left out, {} run",
         arguments.into.display(),
-        stats.keys,
-        stats.expired,
-        stats.commands
+        counted(stats.keys, "key", "keys"),
+        counted(stats.expired, "expired key was", "expired keys were"),
+        counted(stats.commands, "command was", "commands were"),
     );
     if stats.skipped > 0 {
-        println!("{} commands failed and were left out.", stats.skipped);
+        println!("{} left out.", counted(stats.skipped, "command failed and was", "commands failed and were"));
     }
     if stats.module_keys > 0 {
-        println!("{} keys of modules were left out.", stats.module_keys);
+        println!("{} left out.", counted(stats.module_keys, "key of a module was", "keys of modules were"));
     }
     let databases = required_databases(&engine);
     if databases > Config::default().databases {

@@ -13,6 +13,7 @@ mod help_files;
 pub mod import;
 pub mod log;
 mod new_directory;
+mod plural;
 pub mod progress;
 pub mod restore;
 mod shell;

@@ -17,7 +17,7 @@ impl NewDirectory<'_> {
     pub fn require_empty(path: &Path) -> Result<NewDirectory<'_>, ToolError> {
         match is_empty(path) {
             Ok(true) => Ok(NewDirectory { path, was_missing: false }),
-            Ok(false) => Err(format!("{} is not empty", path.display()).into()),
+            Ok(false) => Err(format!("{} is not empty. Name a new or an empty directory", path.display()).into()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(NewDirectory { path, was_missing: true }),
             Err(error) => Err(ToolError::file(path, error)),
         }

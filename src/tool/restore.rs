@@ -18,6 +18,7 @@ use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory};
 use crate::persistence::restore;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 /// Restore a backup into a running server or cluster, or an earlier time into a new data directory
 ///
@@ -38,8 +39,9 @@ pub struct RestoreArguments {
     directory: PathBuf,
     /// The server, or any node of the cluster
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, conflicts_with_all = ["to", "into"])]
+    #[arg(required_unless_present_any = ["to", "into"])]
     server: Option<String>,
-    /// First remove all keys and functions of the server or cluster
+    /// First remove all keys, indexes and functions of the server or cluster
     #[arg(long, conflicts_with_all = ["to", "into"])]
     replace: bool,
     /// Restore only the keys that match this pattern, in all databases. They replace the keys of the same names. All other keys,
@@ -49,10 +51,10 @@ pub struct RestoreArguments {
     #[command(flatten)]
     credentials: Credentials,
     /// RFC 3339, "YYYY-MM-DD HH:MM:SS" in local time, or Unix seconds
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, required_unless_present = "server")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, requires = "into")]
     to: Option<u64>,
     /// The new data directory. If it exists, it must be empty
-    #[arg(long, value_name = "DIR2", required_unless_present = "server")]
+    #[arg(long, value_name = "DIR2", requires = "to")]
     into: Option<PathBuf>,
 }
 
@@ -82,11 +84,11 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
     drop(progress);
     let restored = stats.inspect_err(|_| new_directory.abandon())?;
     println!(
-        "{} has the state of {}: {} slots, {} records, {}",
+        "{} has the state of {}: {}, {}, {}",
         into.display(),
         timestamp::format(moment_ms),
-        restored.slots,
-        restored.records,
+        counted(restored.slots, "slot", "slots"),
+        counted(restored.records, "record", "records"),
         match restored.last_ms {
             0 => "no changes".to_owned(),
             last_ms => format!("last change at {}", timestamp::format(last_ms)),

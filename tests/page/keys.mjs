@@ -390,7 +390,7 @@ withCluster("the keys", () => {
   test("filters, sketches and suggestions show what they know", async () => {
     line("BF.ADD s:1 a\nCF.ADD s:2 a\nCMS.INITBYDIM s:3 77 5\nTOPK.RESERVE s:4 3\nTOPK.ADD s:4 apple apple");
     line("TDIGEST.CREATE s:5\nTDIGEST.ADD s:5 1 2 42\nFT.SUGADD s:6 shoe 2");
-    const texts = ["Capacity100", "Number of items inserted1", "width77", "apple2", "142", "shoe"];
+    const texts = ["Capacity100", "Number of items inserted1", "width77", "apple2", "142", "Weighted scoreshoe"];
     for (const [at, text] of texts.entries()) {
       await openKey(`s:${at + 1}`);
       await see("#key .pager", text);

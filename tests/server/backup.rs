@@ -100,8 +100,8 @@ fn three_shards_are_restored_into_two_five_and_one() {
     let (nodes, directory) = (start_cluster("ccc", 3), Directory::new());
     fill(primaries(&nodes), "a");
     let (expected, path) = (strings(primaries(&nodes)), directory.text("backup"));
-    backup(&path, &nodes[1].server, &[]).expect(0, "is intact: 600 keys, 1 function libraries");
-    backup(&path, &nodes[1].server, &[]).expect(2, "is not empty");
+    backup(&path, &nodes[1].server, &[]).expect(0, "is intact: 600 keys, 1 function library");
+    backup(&path, &nodes[1].server, &[]).expect(2, "is not empty. Name a new");
     let restore_into = |servers: Vec<&Server>| {
         restore(&path, servers[0], &[]).expect(0, "Restored 600 keys");
         servers.iter().for_each(|server| check(&mut server.client(), "FCALL seven 0 => :7"));
@@ -252,7 +252,7 @@ fn a_backup_waits_for_a_failover_and_fails_without_a_slot() {
 
     check(&mut nodes[1].server.client(), &format!("CLUSTER SETSLOT 6000 MIGRATING {}", nodes[2].id()));
     let failed = backup(&directory.text("second"), &nodes[1].server, &["--timeout", "0"]);
-    failed.expect(2, "1 slots could not be copied. The first is 6000.\nNo backup was written.");
+    failed.expect(2, "1 slot could not be copied. The first is 6000.\nNo backup was written.");
     assert!(!directory.path("second").exists());
 }
 

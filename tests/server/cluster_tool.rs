@@ -101,6 +101,30 @@ fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
 }
 
 #[test]
+fn up_and_down_name_the_members_outside_their_directory() {
+    let expect = |output: Output, code: i32, part: &str| {
+        assert!(output.status.code() == Some(code) && text(&output).contains(part), "{part}: {}", text(&output));
+    };
+    let cluster = new_cluster(1);
+    expect(cluster.up(&["--primaries", "1", "--replicas", "0"]), 0, "is running: 1 node on");
+    let added = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+    let (address, id) = (format!("127.0.0.1:{}", added.port()), added.client().run("CLUSTER MYID").text().to_owned());
+    expect(run(&["add", &address, &cluster.address()]), 0, "is part of the cluster");
+    expect(run(&["reshard", &cluster.address(), "--slots", "5", "--to", &id]), 0, "1 slot has moved.");
+    expect(cluster.up(&[]), 0, &format!("{address} is also a member"));
+    expect(run(&["down", "--dir", &cluster.dir()]), 0, &format!("{address} keeps running"));
+    drop(added);
+    expect(cluster.up(&[]), 2, &format!("{address} does not answer. Start it"));
+}
+
+#[test]
+fn status_asks_only_for_the_password_if_it_is_missing() {
+    let server = Server::start_with(&["--requirepass", "secret"]);
+    let refused = text(&run(&["status", &format!("127.0.0.1:{}", server.port())]));
+    assert!(refused.contains("--password") && !refused.contains("working node"), "{refused}");
+}
+
+#[test]
 fn up_keeps_replica_acks_for_its_nodes() {
     let cluster = new_cluster(2);
     let refused = cluster.up(&["--replica-acks", "2"]);

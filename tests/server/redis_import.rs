@@ -540,7 +540,7 @@ fn a_skipped_command_of_a_module_is_an_error_even_if_its_key_is_gone() {
     let directory = Directory::new();
     fs::write(directory.path("file"), append_only_file(&["CL.THROTTLE a 1", "DEL a", "SET key 7"])).unwrap();
     cairn(&["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-errors"])
-        .expect(1, "1 commands failed and were left out");
+        .expect(1, "1 command failed and was left out");
 }
 
 #[test]
@@ -559,7 +559,7 @@ fn an_import_follows_the_directives_for_reading_files() {
         fs::write(&config, directive).unwrap();
         let import = ["import", option, &path, "--into", &data, "--config", &config];
         cairn(&import[..5]).expect(2, &path);
-        cairn(&import).expect(code, "has 1 keys");
+        cairn(&import).expect(code, "has 1 key.");
         check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]");
     }
 }

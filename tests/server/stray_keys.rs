@@ -142,7 +142,7 @@ fn the_files_of_valkey_are_read_without_their_unfinished_import() {
         check(&mut server.client(), r#"KEYS * => ["hello"]"#);
     }
     let target = Server::start();
-    restore(nodes[1].server.path("dump.rdb").to_str().unwrap(), &target, &[]).expect(1, "1 keys are left out");
+    restore(nodes[1].server.path("dump.rdb").to_str().unwrap(), &target, &[]).expect(1, "1 key is left out");
     check(&mut target.client(), r#"KEYS * => ["hello"]"#);
 }
 
@@ -185,7 +185,7 @@ fn clear_with_tool(kinds: &str) {
         let directory = DataDirectory::new();
         add_stray_key(&nodes);
         let found = text(&run_in(&directory.path(""), &["check", &first]));
-        assert!(found.contains("has 1 keys in the slots of other shards"), "{found}");
+        assert!(found.contains("has 1 key in the slots of other shards"), "{found}");
         tool(&directory, &line);
         assert!(nodes.iter().all(|node| stored_keys(node).is_empty() && !has_open_slot(node)), "{line}");
         assert!(has_saved_copy(&directory), "{line}");

@@ -354,7 +354,7 @@ fn restore_names_the_earliest_possible_time() {
     refused.expect(2, "is too early: what was kept begins at ");
     assert!(!directory.path("early").exists());
     let earliest = refused.error.split("begins at ").nth(1).unwrap().split(' ').next().unwrap();
-    cairn(&["restore", &data, "--to", earliest, "--into", &directory.text("first")]).expect(0, "1 slots");
+    cairn(&["restore", &data, "--to", earliest, "--into", &directory.text("first")]).expect(0, "1 slot,");
     let server = directory.serve("first", &[]);
     assert_eq!(server.client().run("GET key"), Reply::bulk("4"));
 }
@@ -420,7 +420,7 @@ fn import_from_redis_and_export_to_redis() {
     fs::write(directory.path("single.aof"), b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n*3\r\n$3\r\nSE").unwrap();
     let single = directory.text("single.aof");
     let torn = cairn(&["import", "--aof", &single, "--into", &directory.text("torn")]);
-    torn.expect(1, "has 1 keys");
+    torn.expect(1, "has 1 key.");
     torn.expect(1, "ends within a command");
     // The import accepts databases above 15, and tells which directive the server needs.
     fs::write(

@@ -16,6 +16,7 @@ use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeReport, NodeView};
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 /// The pause after a round without progress doubles within this range.
 const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=2000;
@@ -50,7 +51,11 @@ pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part
         if parts.len() > count_before {
             (deadline_ms, pause_ms) = (None, *PAUSE_MS.start());
         } else if now_ms >= *deadline_ms.get_or_insert(now_ms + timeout_ms) {
-            reasons.push(format!("{} slots could not be copied. The first is {}.", missing.len(), first.number()));
+            reasons.push(format!(
+                "{} could not be copied. The first is {}.",
+                counted(missing.len(), "slot", "slots"),
+                first.number()
+            ));
             return Err(reasons.join("\n").into());
         }
         std::thread::sleep(Duration::from_millis(pause_ms));

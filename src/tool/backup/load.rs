@@ -19,6 +19,7 @@ use crate::tool::cluster::evictions::Evictions;
 use crate::tool::cluster::view;
 use crate::tool::cluster::write_error::WriteError;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 use crate::tool::progress::progress_bar;
 use crate::types::features::Feature;
 
@@ -71,7 +72,12 @@ pub fn run(
         }
     }
     let (key_count, library_count) = (source.key_count - expired_count, source.libraries.len());
-    println!("Restored {key_count} keys and {library_count} function libraries. {expired_count} keys had expired.");
+    println!(
+        "Restored {} and {}. {} had expired.",
+        counted(key_count, "key", "keys"),
+        counted(library_count, "function library", "function libraries"),
+        counted(expired_count, "key", "keys")
+    );
     Ok(status)
 }
 
@@ -127,7 +133,11 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
     if old_data == OldData::Refuse {
         let key_count = view::key_count(&info);
         if key_count > 0 {
-            return Err(format!("{address} has {key_count} keys. To restore only some keys, add --match. To remove all data first, add --replace.").into());
+            let keys = counted(key_count, "key", "keys");
+            return Err(format!(
+                "{address} has {keys}. To restore only some keys, add --match. To remove all data first, add --replace."
+            )
+            .into());
         }
         if !source.libraries.is_empty() && !Client::items(&client.run(&["FUNCTION", "LIST"])?).is_empty() {
             return Err(format!("{address} has functions. To remove all data first, add --replace.").into());

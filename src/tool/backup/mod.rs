@@ -33,6 +33,7 @@ use super::command_line::parse_timestamp;
 use super::new_directory::NewDirectory;
 use crate::base::{clock, timestamp};
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 /// Copy the data of a running server or cluster into a directory
 ///
@@ -74,10 +75,10 @@ pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, ToolError> {
         let source = Source::open(path, &[])?;
         status = status.max(source.print_warnings());
         println!(
-            "{} is intact: {} keys, {} function libraries.",
+            "{} is intact: {}, {}.",
             path.display(),
-            source.key_count,
-            source.libraries.len()
+            counted(source.key_count, "key", "keys"),
+            counted(source.libraries.len(), "function library", "function libraries"),
         );
     }
     Ok(status)
@@ -98,15 +99,15 @@ fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, ToolEr
     unfinished.finish(&manifest).map_err(|error| ToolError::file(path, error))?;
     for part in &manifest.parts {
         println!(
-            "{}: {} slots, {} keys, {} bytes, from {}",
+            "{}: {}, {}, {} bytes, from {}",
             part.file,
-            part.slots.len(),
-            part.keys,
+            counted(part.slots.len(), "slot", "slots"),
+            counted(part.keys, "key", "keys"),
             part.bytes,
             part.node
         );
     }
     let keys: u64 = manifest.parts.iter().map(|part| part.keys).sum();
-    println!("{} has the {keys} keys of {}.", path.display(), timestamp::format(time_ms));
+    println!("{} has the {} of {}.", path.display(), counted(keys, "key", "keys"), timestamp::format(time_ms));
     Ok(status)
 }

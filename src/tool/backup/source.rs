@@ -19,6 +19,7 @@ use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 use crate::types::features::Feature;
 
 /// The list of nodes in a backup of redis-cli.
@@ -133,15 +134,15 @@ impl Source {
         }
         if self.foreign_key_count > 0 {
             println!(
-                "{} keys are in the file of a node that did not own their slot, because slots were moving. A restore uses \
-                 them unless the owner has the same key. So deleted keys can return.",
-                self.foreign_key_count
+                "{} in the file of a node that did not own the slot, because slots were moving. A restore uses \
+                 such a key unless the owner has the same key. So deleted keys can return.",
+                counted(self.foreign_key_count, "key is", "keys are"),
             );
         }
         if self.unfinished_key_count > 0 {
             println!(
-                "{} keys are left out, because the atomic move of their slots to their node was unfinished.",
-                self.unfinished_key_count
+                "{} left out, because an atomic move of slots was unfinished.",
+                counted(self.unfinished_key_count, "key is", "keys are"),
             );
         }
         if self.conflicts.is_empty() && self.foreign_key_count == 0 && self.unfinished_key_count == 0 {

@@ -14,6 +14,7 @@ use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
 const LINK_DOWN_ADVICE: &str =
@@ -74,7 +75,10 @@ pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, ToolError>
     findings.problems.extend(find_stray_keys(&view::read(&mut client)?, node));
     match &findings.problems[..] {
         _ if as_json => println!("{}", findings.to_json()),
-        [] => println!("The cluster has {} nodes, and all {SLOT_COUNT} slots are served.", findings.node_count),
+        [] => println!(
+            "The cluster has {}, and all {SLOT_COUNT} slots are served.",
+            counted(findings.node_count, "node", "nodes")
+        ),
         problems => problems.iter().for_each(|problem| println!("{}\n    {}", problem.what, problem.remedy)),
     }
     Ok(if findings.problems.is_empty() { ToolStatus::Intact } else { ToolStatus::Damaged })
@@ -88,7 +92,11 @@ fn find_stray_keys(nodes: &[NodeView], arguments: &NodeArguments) -> Vec<Problem
         let client = Client::connect_within(&node.address, &arguments.credentials, view::REPORT_TIMEOUT);
         let count = StrayKeys::read(&mut client.ok()?).ok()?.count;
         (count > 0).then(|| Problem {
-            what: format!("{} has {count} keys in the slots of other shards. No client can use them.", node.address),
+            what: format!(
+                "{} has {} in the slots of other shards. No client can use such keys.",
+                node.address,
+                counted(count, "key", "keys")
+            ),
             remedy: act(format!("cairn cluster finish-moves {}", arguments.node)),
         })
     };
@@ -144,7 +152,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
             }
             false => format!("redis-cli --cluster fix {any_node}"),
         };
-        report(format!("{lost} slots are not served."), act(remedy));
+        report(format!("{} not served.", counted(lost, "slot is", "slots are")), act(remedy));
     }
     let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
@@ -351,6 +359,6 @@ mod tests {
         nodes[1].flags = vec!["slave".into()];
         nodes[0].ranges = vec![(0, 16_382)];
         nodes[0].moving = vec!["5->-b".into()];
-        assert_eq!(found(&nodes), ["1 slots are not served.", "a:1 has an unfinished move: 5->-b."]);
+        assert_eq!(found(&nodes), ["1 slot is not served.", "a:1 has an unfinished move: 5->-b."]);
     }
 }

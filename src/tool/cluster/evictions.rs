@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 /// The value of `evicted_keys` before the work.
 pub struct Evictions(u64);
@@ -19,7 +20,11 @@ impl Evictions {
     pub fn print_new(&self, client: &mut Client) -> Result<bool, ToolError> {
         let count = Evictions::read(client)?.0.saturating_sub(self.0);
         if count > 0 {
-            println!("{} has evicted {count} keys meanwhile, because of maxmemory.", client.address());
+            println!(
+                "{} has evicted {} meanwhile, because of maxmemory.",
+                client.address(),
+                counted(count, "key", "keys")
+            );
         }
         Ok(count > 0)
     }

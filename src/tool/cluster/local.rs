@@ -23,6 +23,7 @@ use crate::base::open_files::{self, Reserve};
 use crate::config::Config;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 use crate::tool::shell::shell_word;
 
 const HOST: &str = "127.0.0.1";
@@ -239,6 +240,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
         configure()?;
         missing.iter().try_for_each(start)?;
         println!("{} already has a cluster. Started {} of its nodes.", dir.display(), missing.len());
+        check_other_members(dir, ports)?;
         return wait_for_nodes(dir, ports, || Ok(()));
     };
     let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
@@ -259,6 +261,43 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
     })?;
     fs::remove_file(dir.join(PLAN_FILE)).map_err(failed)?;
     wait_for_nodes(dir, ports, || interrupt.check())
+}
+
+/// Returns the members of the cluster that have no directory in `dir`, as the running nodes of `dir` know them.
+fn other_members(dir: &Path, ports: &[u16]) -> Vec<view::NodeView> {
+    let addresses: Vec<String> = ports.iter().map(|port| address(*port)).collect();
+    let views = ports.iter().filter_map(|port| view::read(&mut connect(*port, dir).ok().flatten()?).ok());
+    let mut others: Vec<view::NodeView> = views
+        .flatten()
+        .filter(|node| !(addresses.contains(&node.address) || node.has("handshake") || node.has("noaddr")))
+        .collect();
+    // A node that has just started may list slots that a member has lost. So the view with the fewest slots counts.
+    others.sort_by_key(|node| (node.address.clone(), node.slot_count()));
+    others.dedup_by(|one, other| one.address == other.address);
+    others
+}
+
+/// Returns true if a member replies to PING, even with an error.
+fn answers(member: &view::NodeView, dir: &Path) -> bool {
+    let client = Client::connect_within(&member.address, &local_tls::credentials(dir), view::REPORT_TIMEOUT);
+    matches!(client.and_then(|mut client| client.run(&["PING"])), Ok(_) | Err(ToolError::Reply { .. }))
+}
+
+/// Names the members that `up` cannot start. Fails if such a member has slots and does not answer.
+fn check_other_members(dir: &Path, ports: &[u16]) -> Result<(), ToolError> {
+    let mut unserved = 0;
+    for member in other_members(dir, ports) {
+        println!("{} is also a member, but `up` starts only the nodes in {}.", member.address, dir.display());
+        if !answers(&member, dir) {
+            println!("{} does not answer. Start it with its own cairn-server command.", member.address);
+            unserved += member.slot_count();
+        }
+    }
+    if unserved == 0 {
+        return Ok(());
+    }
+    let (slots, down) = (counted(unserved, "slot is", "slots are"), hint("down", dir));
+    Err(format!("{slots} not served. The other nodes keep running: `{down}` stops them").into())
 }
 
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
@@ -297,12 +336,12 @@ fn wait_for_nodes(
     let dir = dir.display();
     let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
     println!(
-        "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
+        "The cluster is running: {} on the ports {first} to {}, with their data in {dir}.\n\n\
          Use it:          redis-cli -c -p {first}{tls}\n\
          {page}\
          Show the nodes:  {tool} status 127.0.0.1:{first}{tls}\n\
          Stop it:         {down}",
-        members.len(),
+        counted(members.len(), "node", "nodes"),
         members[members.len() - 1],
     );
     Ok(ToolStatus::Intact)
@@ -380,8 +419,13 @@ pub fn down(dir: &Path) -> Result<ToolStatus, ToolError> {
     if ports.is_empty() {
         return Err(format!("{} has no nodes", dir.display()).into());
     }
+    let others = other_members(dir, &ports);
     let count = stop_all(dir, &ports);
-    println!("{count} nodes were stopped. `{}` starts them again.", hint("up", dir));
+    println!("{} stopped. `{}` starts the cluster again.", counted(count, "node was", "nodes were"), hint("up", dir));
+    for member in others.iter().filter(|member| answers(member, dir)) {
+        let (member, dir) = (&member.address, dir.display());
+        println!("{member} keeps running, because `down` stops only the nodes in {dir}. To stop it, send it SHUTDOWN.");
+    }
     match ports.iter().find(|port| is_in_use(**port)) {
         Some(port) => Err(format!(
             "the port {port} is still in use: by another program, or by a node whose password is not in REDISCLI_AUTH"

@@ -10,6 +10,7 @@ use super::{Credentials, NodeArguments, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// Time for a new node to open its port.
@@ -167,7 +168,12 @@ fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, ToolError
     };
     match (myself.slot_count(), report.key_count()) {
         (0, 0) => Ok(myself.clone()),
-        (slots, keys) => Err(format!("{name} is not empty: it has {slots} slots and {keys} keys").into()),
+        (slots, keys) => Err(format!(
+            "{name} is not empty: it has {} and {}",
+            counted(slots, "slot", "slots"),
+            counted(keys, "key", "keys")
+        )
+        .into()),
     }
 }
 
@@ -217,9 +223,9 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
     let primary = nodes.iter().find(|known| removed.primary.as_ref() == Some(&known.id));
     if let Some(lost) = [Some(removed), primary].into_iter().flatten().find(|node| is_lost(node)) {
         return Err(format!(
-            "{} has failed, and no other node has its {} slots. Start it or one of its replicas again: only they have the data.",
+            "{} has failed, and no other node has its {}. Start it or one of its replicas again: only they have the data.",
             lost.address,
-            lost.slot_count()
+            counted(lost.slot_count(), "slot", "slots"),
         ).into());
     }
     if removed.slot_count() > 0 {

@@ -26,8 +26,11 @@ pub fn run(node: &NodeArguments, watch: bool, as_json: bool) -> Result<ToolStatu
     let (mut addresses, credentials) = (vec![node.node.clone()], &node.credentials);
     credentials.connector()?;
     loop {
-        let (info, nodes) = read_from_any(&addresses, credentials)
-            .map_err(|error: ToolError| error.with_note("Name a working node as HOST:PORT."))?;
+        let (info, nodes) =
+            read_from_any(&addresses, credentials).map_err(|error: ToolError| match error.advice() {
+                Some(_) => error,
+                None => error.with_note("Name a working node as HOST:PORT."),
+            })?;
         addresses.splice(1.., nodes.iter().map(|node| node.address.clone()));
         let status = Status::read(&info, nodes, credentials);
         let before = if watch { CLEAR_SCREEN } else { "" };

@@ -17,6 +17,7 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::protocol::migrate_words;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 use crate::tool::progress::progress_bar;
 
 /// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
@@ -44,7 +45,7 @@ pub struct Transfer<'v> {
 /// Prints the transfers, and does them one after the other.
 pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -> Result<ToolStatus, ToolError> {
     for Transfer { source, target, slots } in transfers {
-        println!("Move {} slots from {} to {}", slots.len(), source.address, target.address);
+        println!("Move {} from {} to {}", counted(slots.len(), "slot", "slots"), source.address, target.address);
     }
     let total: usize = transfers.iter().map(|transfer| transfer.slots.len()).sum();
     if total == 0 || pace.dry_run {
@@ -61,7 +62,7 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     outcome.map_err(|reason| {
         reason.with_note(format!("{moved} of {total} slots have moved. {advice} the command again for the rest."))
     })?;
-    println!("{total} slots have moved.");
+    println!("{} moved.", counted(total, "slot has", "slots have"));
     Ok(ToolStatus::Intact)
 }
 

@@ -202,7 +202,7 @@ fn a_backup_connects_again_after_a_timeout() {
     let (path, options) = (directory.text("backup"), made.client_options("node"));
     for (command, TlsServer { port, .. }) in [("backup", &redis), ("restore", &target)] {
         let line = format!("{command} {path} --server 127.0.0.1:{port} {options}");
-        cairn(&line.split(' ').collect::<Vec<_>>()).expect(0, " 1 keys");
+        cairn(&line.split(' ').collect::<Vec<_>>()).expect(0, " 1 key ");
     }
     check(&mut target.server.client(), "GET key => \"value\"");
     assert_eq!(redis.server.client().info("stats", "sync_full"), "1");

@@ -42,8 +42,8 @@ export async function quantiles(key) {
 
 /** @type {Part} */
 export const suggestions = async (key) => [
-  element("p.muted", `The best suggestions, up to ${ROWS_MAX}.`),
-  pairTable(["Suggestion", "Score"], await key.run("FT.SUGGET", "", "MAX", ROWS_MAX, "WITHSCORES")),
+  element("p.muted", `The best suggestions, up to ${ROWS_MAX}. FT.SUGGET lowers the score of a longer text.`),
+  pairTable(["Suggestion", "Weighted score"], await key.run("FT.SUGGET", "", "MAX", ROWS_MAX, "WITHSCORES")),
 ];
 
 /** @param {Part[]} parts */
