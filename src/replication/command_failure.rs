@@ -8,7 +8,7 @@
 //! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
 //! it acknowledges only writes that it has. Its clients can still read.
 //!
-//! If a JSON write can give different data on the primary, the replica does not stop. It takes a full sync instead.
+//! If a write can give different data on the primary, the replica does not stop. It takes a full sync instead.
 
 use cairn_json::Error;
 
@@ -50,7 +50,7 @@ pub enum FailureCause {
     Command,
     /// The command needs a database that this server does not have.
     MissingDatabase,
-    /// The command is a JSON write that can have another result on the server that ran it first.
+    /// The command is a write that can have another result on the server that ran it first.
     OtherMeaning,
 }
 

@@ -11,7 +11,7 @@ from math import isclose, isnan
 from random import Random
 
 from series_values import AGGREGATORS, groups, returning, rule, single, until_loss
-from servers import Client, Server, follow, redis_with_series
+from servers import Client, Server, follow, redis_with_series, wait_until
 
 EDGES = """
 SET s x; CREATE a LABELS x 1 y 2; CREATE a; CREATE s; ADD s 1 1; GET s; GET no; GET a; GET a foo; GET a latest x; INFO a
@@ -130,6 +130,7 @@ def compare_expired_samples(redis, cairn, random):
     """Lets the expired samples return. Cairn must have all that Redis has."""
     for _ in range(60):
         lines = [f"TS.CREATE s RETENTION {random.choice([1, 90, 5000])} CHUNK_SIZE {random.choice([48, 256, 4096])}"]
+        lines[0] += random.choice(["", "", " ENCODING UNCOMPRESSED"])
         time, step_max, value_max = 0, random.choice([1, 1, 3, 1000]), random.choice([1, 2, 1000, 1 << 50])
         for _ in range(random.choice([50, 3000, 20_000])):
             time += random.randint(1, step_max) if random.random() < 0.9995 else 1 << 30
@@ -139,6 +140,30 @@ def compare_expired_samples(redis, cairn, random):
             server.client("FLUSHALL")
             counts.append(int(server.client("EVAL", COUNT_AFTER, 1, "s", *lines, "TS.ALTER s RETENTION 0")))
         assert counts[0] <= counts[1], (lines[0], counts)
+
+
+def compare_returned_samples_on_replica(primary, replica):
+    """The two servers keep different expired samples. So the replica needs a full sync if these return."""
+    follow(replica, primary)
+    start = ["TS.CREATE s RETENTION 100", *(f"TS.ADD s {time} 1" for time in range(1, 36_000))]
+    for change in ("TS.ALTER s RETENTION 100000", "TS.DEL s 9000 +"):
+        primary.client("FLUSHALL")
+        primary.client("EVAL", COUNT_AFTER, 1, "s", *start)
+        primary.client(*change.split())
+        primary.client.raw("TS.MADD", "s", 8990, 7)
+        assert primary.client("WAIT", 1, 30_000) == b"1", (change, replica.log())
+        assert is_same(*(it.client.raw("TS.RANGE", "s", "-", "+") for it in (primary, replica))), change
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
+def check_refused_sample(redis, cairn):
+    """A replica must report a sample of TS.MADD that it cannot add."""
+    redis.client("TS.CREATE", "refused")
+    follow(cairn, redis)
+    cairn.client("CONFIG", "SET", "replica-read-only", "no")
+    cairn.client("TS.ADD", "refused", 1, 1)
+    redis.client.raw("TS.MADD", "refused", 1, 2)
+    wait_until("the replica stops", lambda: "stopped, because the command TS.MADD" in cairn.log())
 
 
 def main():
@@ -162,6 +187,9 @@ def main():
         compare_replica(redis, cairn, random)
         compare_replica(cairn, redis, random)
         compare_deletes_on_replica(cairn, redis, random)
+        compare_returned_samples_on_replica(redis, cairn)
+        compare_returned_samples_on_replica(cairn, redis)
+        check_refused_sample(redis, cairn)
     print("ok  rules on replicas\n4 passed, 0 failed")
 
 

@@ -36,7 +36,7 @@ fn samples_are_written_and_read() {
         TS.MRANGE - + AGGREGATION max 10 FILTER kind=heat GROUPBY kind REDUCE sum => [["kind=heat" [] [[:10 +4.5] [:20 +11]]]]
         TS.ADD a 115 0                                         => :115
         TS.ADD a 14 0                                          => contains "older than retention"
-        TS.DEL a - 20                                          => :1
+        TS.DEL a - 20                                          => :2
         TS.RANGE a - +                                         => [[:25 +4] [:115 +0]]
         TS.ALTER a LABELS kind wind                            => +OK
         TS.QUERYINDEX kind=heat                                => ["b"]

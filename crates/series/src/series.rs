@@ -4,6 +4,8 @@ use std::ops::{Range, RangeInclusive};
 use std::ptr;
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
@@ -67,6 +69,10 @@ impl Series {
         Finder::new(&self.samples).first()
     }
 
+    pub fn has_expired_samples(&self) -> bool {
+        self.samples.has_expired()
+    }
+
     pub fn newest(&self) -> Option<Sample> {
         self.samples.last()
     }
@@ -86,6 +92,19 @@ impl Series {
             + keys.map(|key| ARC_BYTES + key.len()).sum::<usize>()
     }
 
+    /// Runs a write. If it appends a sample, expired samples may be dropped. `key` is the name of the series.
+    #[inline]
+    pub fn write_and_trim<T>(&mut self, key: &[u8], write: impl FnOnce(&mut Self) -> T) -> T {
+        let old_newest = self.newest().map(|newest| newest.timestamp);
+        let result = write(self);
+        if self.samples.floor() > 0
+            && let Some(newest) = self.newest().filter(|it| Some(it.timestamp) > old_newest)
+        {
+            drop_expired(&mut self.samples, &self.settings, xxh3_64_with_seed(key, newest.timestamp));
+        }
+        result
+    }
+
     /// Adds a sample. The caller chooses the policy: ON_DUPLICATE, or the policy of the series, or that of the server.
     pub fn add(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
         check(sample.timestamp <= TIMESTAMP_MAX)?;
@@ -98,12 +117,12 @@ impl Series {
                 return Ok(Added::Ignored { newest_timestamp: newest.timestamp });
             }
             Some(newest) if sample.timestamp <= newest.timestamp => {
-                self.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
+                self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
                 self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut changes));
             }
             _ => {
                 self.samples.push(sample);
-                self.after_insert();
+                self.update_floor();
                 self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut changes));
             }
         }
@@ -175,7 +194,8 @@ impl Series {
         match edit {
             Edit::Upsert(sample) => {
                 check(sample.timestamp <= TIMESTAMP_MAX)?;
-                self.upsert(*sample, |_| Ok(sample.value))?;
+                self.samples.upsert(*sample, |_| Ok(sample.value))?;
+                self.update_floor();
             }
             Edit::Delete(span) => _ = self.remove(span),
         }
@@ -236,22 +256,6 @@ impl Series {
         let count = self.samples.delete(span);
         self.update_floor();
         count
-    }
-
-    fn upsert(&mut self, sample: Sample, resolve: impl FnOnce(f64) -> Result<f64, Error>) -> Result<(), Error> {
-        let old_count = self.samples.stored_count();
-        self.samples.upsert(sample, resolve)?;
-        if self.samples.stored_count() > old_count {
-            self.after_insert();
-        }
-        Ok(())
-    }
-
-    fn after_insert(&mut self) {
-        if self.settings.retention_ms > 0 {
-            self.update_floor();
-            drop_expired(&mut self.samples, &self.settings);
-        }
     }
 
     /// Lets the samples expire that are older than the retention, and shows the others.

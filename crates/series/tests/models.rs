@@ -2,7 +2,7 @@
 
 mod support;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_series::{
     Added, Aggregation, Aggregator, BUCKETS_MAX, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction,
@@ -51,7 +51,7 @@ impl Random {
 }
 
 fn add(series: &mut Series, timestamp: u64, value: f64) -> Vec<Change> {
-    match series.add(Sample { timestamp, value }, DuplicatePolicy::Last).unwrap() {
+    match series.write_and_trim(b"key", |it| it.add(Sample { timestamp, value }, DuplicatePolicy::Last)).unwrap() {
         Added::Stored(changes) => changes,
         Added::Ignored { .. } => Vec::new(),
     }
@@ -126,7 +126,8 @@ fn a_series_equals_a_sorted_map() {
             } else {
                 let timestamp = if action < 150 { earlier } else { newest + 5 + random.below(jitter) };
                 let value = random.value(kind);
-                let added = series.add(Sample { timestamp, value }, DuplicatePolicy::Block);
+                let added =
+                    series.write_and_trim(b"key", |it| it.add(Sample { timestamp, value }, DuplicatePolicy::Block));
                 if retention_ms > 0 && timestamp + retention_ms < newest {
                     assert_eq!(added, Err(Error::Expired));
                 } else {
@@ -281,14 +282,46 @@ fn each_copy_of_a_series_drops_the_same_expired_samples() {
     }
 }
 
+/// Appends samples until expired ones are dropped, and returns the last timestamp.
+fn add_until_drop(series: &mut Series, key: &[u8], step: u64, mut value: impl FnMut(u64) -> f64) -> u64 {
+    let (start, count) = (series.newest().unwrap().timestamp, without_retention(series).sample_count());
+    let drops = |added: &u64| {
+        let sample = Sample { timestamp: start + step * added, value: value(start + step * added) };
+        series.write_and_trim(key, |it| it.apply(&Edit::Upsert(sample))).unwrap();
+        without_retention(series).sample_count() < count + *added as usize
+    };
+    start + step * (1..30_000).find(drops).unwrap()
+}
+
+#[test]
+fn equal_series_drop_at_different_times_and_not_for_late_samples() {
+    let mut series = series_of((0..3000).map(|step| (2 * step, 1.0)));
+    series.alter(Settings { retention_ms: 3000, encoding: Encoding::Uncompressed, ..Settings::default() }).unwrap();
+    (1500..2999).for_each(|step| _ = add(&mut series, 2 * step + 1, 1.0));
+    assert_eq!(without_retention(&series).sample_count(), 4499);
+    let times = BTreeSet::from_iter((0..20).map(|key| add_until_drop(&mut series.clone(), &[key], 1, |_| 1.0)));
+    assert!(times.len() > 17, "{times:?}");
+    add_until_drop(&mut series, b"key", 1, |_| 1.0);
+    assert!(without_retention(&series).sample_count() - series.sample_count() <= 2 * 256 + 1);
+}
+
+#[test]
+fn expired_samples_do_not_count_for_the_limit_of_buckets() {
+    let mut series = series_of([(1, 1.0), (1 << 40, 1.0), ((1 << 40) + 2, 1.0)]);
+    series.alter(Settings { retention_ms: 1 << 39, ..Settings::default() }).unwrap();
+    assert_eq!(bits_of(&series, &aggregated(&[Aggregator::Sum], Buckets::new(1, 0).unwrap(), true)).len(), 3);
+}
+
 #[test]
 fn a_series_keeps_two_chunks_of_expired_samples() {
     let mut random = Random::new();
     // In Redis, a repeated value needs 2 bits, and a random one needs about 67.
-    for (kind, chunk_bytes, counts) in [(0, 4096, 32_768..33_800), (7, 4096, 980..2100), (7, 1 << 16, 15_600..33_000)] {
+    for (kind, chunk_bytes, counts) in [(0, 4096, 32_768..32_800), (7, 4096, 980..1050), (7, 1 << 16, 15_600..16_400)] {
         let mut series = Series::new(Settings { retention_ms: 9, chunk_bytes, ..Settings::default() }).unwrap();
         (0..50_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(kind)));
-        assert!(counts.contains(&without_retention(&series).sample_count()), "{kind} {chunk_bytes}");
+        let mut trimmed = series.clone();
+        add_until_drop(&mut trimmed, b"key", 1, |_| random.value(kind));
+        assert!(counts.contains(&without_retention(&trimmed).sample_count()), "{kind} {chunk_bytes}");
         assert!(series.memory_bytes() < 9 * chunk_bytes as usize / 2, "{}", series.memory_bytes());
 
         series.apply(&Edit::Upsert(Sample { timestamp: 49_900, value: 0.5 })).unwrap();
@@ -309,8 +342,8 @@ fn samples_in_the_far_future_can_be_undone_until_they_fill_a_chunk() {
     let mut undone = series.clone();
     assert_eq!(undone.delete(1 << 50, TIMESTAMP_MAX).unwrap().sample_count, 480);
     assert_eq!(all_bits(&undone), expected);
-    (480..1100).for_each(|step| _ = add(&mut series, (1 << 50) + step, random.value(7)));
-    assert!(series.memory_bytes() < 25_000, "{}", series.memory_bytes());
+    add_until_drop(&mut series, b"key", 1, |_| random.value(7));
+    assert!(without_retention(&series).sample_count() - series.sample_count() < 520);
 }
 
 #[test]
@@ -365,7 +398,7 @@ fn memory_follows_the_content() {
     let mut counter = series_of((0..50_000).map(|step| (1000 * step, (50 * step + random.below(8)) as f64)));
     assert!((25_000..40_000).contains(&counter.memory_bytes()), "{}", counter.memory_bytes());
     counter.alter(Settings { retention_ms: 1000, ..Settings::default() }).unwrap();
-    (50_000..50_512).for_each(|step| _ = add(&mut counter, 1000 * step, (50 * step + random.below(8)) as f64));
+    add_until_drop(&mut counter, b"key", 1000, |timestamp| (timestamp / 20 + random.below(8)) as f64);
     assert!(counter.memory_bytes() < 6000, "{}", counter.memory_bytes());
 }
 

@@ -2,7 +2,8 @@
 
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
-use super::operation::{LOG_BYTES, store_new, watch_returning_samples};
+use super::copies::watch_expired_samples;
+use super::operation::{LOG_BYTES, store_new};
 use super::options::parse_settings;
 use super::{MISSING, find, links};
 use crate::base::double::parse_double;
@@ -102,7 +103,7 @@ pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let settings = parse_settings(args, &args[2..], old.clone().unwrap_or_default())?;
     let settings = Settings { encoding: old?.encoding, ..settings };
     if args.len() > 2 {
-        let outcome = watch_returning_samples(cx, args[1], |cx| {
+        let outcome = watch_expired_samples(cx, args[1], None, |cx| {
             cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| (1, series::alter(entry, settings)))
         });
         outcome?.ok_or(MISSING)??;

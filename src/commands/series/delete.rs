@@ -2,6 +2,7 @@
 
 use cairn_series::{Aggregator, Error, Rule};
 
+use super::copies::note_other_result;
 use super::links::{self, Links};
 use super::operation::Operation;
 use super::options::parse_span;
@@ -10,7 +11,6 @@ use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
-use crate::types::features::Feature;
 
 /// TS.DEL key from to
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -40,8 +40,7 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let old_newest = series.newest().map(|newest| newest.timestamp);
     let outcome = Operation::Delete(from, to).run(cx, key)?;
     if old_newest.is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, from, newest))) {
-        // Replicas with Redis get a full sync.
-        cx.engine().on_newer_write(Feature::OwnWrites);
+        note_other_result(cx);
     }
     links::apply_changes(cx, key, outcome.changes, false)?;
     Ok(outcome.deleted_count)

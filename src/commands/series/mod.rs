@@ -3,6 +3,7 @@
 //! A rule writes a key that the command does not name. Replicas get the command and run the rule themselves, as in Redis.
 //! The log gets one effect for each key instead, which runs no rule (`operation.rs`).
 
+mod copies;
 pub mod define;
 pub mod delete;
 pub mod links;

@@ -11,7 +11,8 @@
 use cairn_series::{Added, Aggregator, Buckets, Change, DuplicatePolicy, Edit, Error, Sample, Series};
 use smallvec::SmallVec;
 
-use super::{MISSING, peek};
+use super::MISSING;
+use super::copies::watch_expired_samples;
 use crate::base::number::{DecimalText, parse_u64};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -125,7 +126,7 @@ impl<'a> Operation<'a> {
 
     fn run_unlogged(&self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Outcome, ReplyError> {
         let outcome = cx.keyspace.edit(key, ValueType::TimeSeries, |entry| {
-            let outcome = self.apply(series_mut(entry));
+            let outcome = series_mut(entry).write_and_trim(key, |series| self.apply(series));
             (outcome.as_ref().is_ok_and(|outcome| outcome.ignored.is_none()).into(), outcome)
         });
         let outcome = outcome?.ok_or(MISSING)??;
@@ -135,29 +136,17 @@ impl<'a> Operation<'a> {
 
     /// Changes the key and gives the log its effect. Replicas get nothing.
     pub fn run(&self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Outcome, ReplyError> {
+        let run = |cx: &mut Cx<'_>| self.run_unlogged(cx, key);
         let outcome = match self {
-            Operation::Delete(..) | Operation::Apply(Edit::Delete(_)) => {
-                watch_returning_samples(cx, key, |cx| self.run_unlogged(cx, key))?
-            }
-            _ => self.run_unlogged(cx, key)?,
-        };
+            Operation::Delete(from, _) => watch_expired_samples(cx, key, Some(*from), run),
+            Operation::Apply(Edit::Delete(span)) => watch_expired_samples(cx, key, Some(*span.start()), run),
+            _ => run(cx),
+        }?;
         if outcome.ignored.is_none() && cx.keyspace.pending_effects.are_needed() {
             self.with_words(|words| log(cx, "TS._EDIT", key, words));
         }
         Ok(outcome)
     }
-}
-
-/// Runs a change that can show expired samples again. If it does, replicas with Redis get a full sync, because they
-/// have kept a different number of them.
-pub(super) fn watch_returning_samples<T>(cx: &mut Cx<'_>, key: &[u8], change: impl FnOnce(&mut Cx<'_>) -> T) -> T {
-    let oldest = |cx: &mut Cx<'_>| peek(cx, key).and_then(Series::oldest).map_or(u64::MAX, |oldest| oldest.timestamp);
-    let old_oldest = oldest(cx);
-    let result = change(cx);
-    if oldest(cx) < old_oldest {
-        cx.engine().on_newer_write(Feature::OwnWrites);
-    }
-    result
 }
 
 /// Gives the log an effect in place of the running command.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
+use super::copies::note_refused_sample;
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -81,7 +82,7 @@ fn add_within_buckets(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result
         let series = series_mut(entry);
         match policy_of(series, &args[4..]) {
             Ok(Some(policy)) if !series.may_change_destinations(sample.timestamp) => {
-                let added = series.add(sample, policy);
+                let added = series.write_and_trim(args[1], |series| series.add(sample, policy));
                 (matches!(added, Ok(Added::Stored(_))).into(), added.map(Some))
             }
             _ => (0, Ok(None)),
@@ -123,7 +124,10 @@ pub fn madd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let triple = [key, if timestamp == b"*" { now.as_bytes() } else { timestamp }, value];
         match add_to_existing(cx, triple, &mut command) {
             Ok(timestamp) => cx.reply.unsigned(timestamp),
-            Err(error) => cx.reply.error(&error),
+            Err(error) => {
+                note_refused_sample(cx, &error);
+                cx.reply.error(&error);
+            }
         }
     }
     replicate_samples(cx, &mut command);

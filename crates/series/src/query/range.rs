@@ -45,7 +45,7 @@ impl Series {
     }
 
     /// Returns the highest number of buckets that a query with EMPTY can give, times the number of its aggregators.
-    /// Returns 0 for other queries. It decodes nothing, so a caller can check the sum for many series first.
+    /// Returns 0 for other queries. It is quick, so a caller can check the sum for many series first.
     pub fn bucket_count(&self, query: &Query, latest: Option<Sample>) -> u64 {
         let Some(aggregation) = query.aggregation.as_ref().filter(|it| it.reports_empty) else { return 0 };
         let latest = self.if_newest(latest).map(|latest| latest.timestamp);
@@ -62,7 +62,7 @@ impl Series {
         if self.bucket_count(query, latest) > BUCKETS_MAX { Err(Error::TooManyBuckets) } else { Ok(()) }
     }
 
-    /// Estimates the number of samples and buckets that a query visits. It decodes nothing.
+    /// Estimates the number of samples and buckets that a query visits. It decodes at most one block.
     pub fn cost(&self, query: &Query, latest: Option<Sample>) -> u64 {
         let sample_count = match (&query.timestamps, self.samples.count_bound(query.from, query.to)) {
             (Some(timestamps), bound) => timestamps.len() + bound.min(timestamps.len() * BLOCK_MAX),

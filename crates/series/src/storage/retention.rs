@@ -3,40 +3,45 @@
 //! Until then they return if the newest samples are deleted, or if the retention grows. So a sample with a wrong
 //! timestamp far in the future can be undone, and a rule does not replace a finished bucket with a part of it.
 //!
-//! Redis drops only whole chunks, and only when it begins a new chunk. Cairn has no such chunks, so it keeps what Redis
-//! would keep if its chunks ended at the best places:
+//! Redis drops only whole chunks, and only when it begins a new chunk. Cairn has no such chunks. While the
+//! settings stay the same, it keeps as much as Redis can keep:
 //!
 //! ```text
 //!  dropped | one chunk | the retention | the newest chunk |
 //! ```
-//! The result depends only on the samples and the settings, so each copy of a series drops the same samples.
+//! The result depends only on the key, the samples and the settings, so each replica drops the same samples.
 
-use super::{Samples, TAIL_MAX};
-use crate::{Sample, Settings};
+use super::Samples;
+use crate::{Encoding, Sample, Settings};
 
-/// Call it after each new sample. Most calls do nothing, because it drops samples in batches.
-pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings) {
-    let chunk_bits = 8 * settings.chunk_bytes as usize;
-    // A batch of samples that do not compress is about as large as a chunk.
-    let batch = (chunk_bits / u64::BITS as usize).max(TAIL_MAX).next_power_of_two();
-    if !samples.stored_count().is_multiple_of(batch) || samples.count_before(samples.floor()) < batch {
+const PERIOD_MIN: usize = 256;
+const UNCOMPRESSED_BITS: usize = 8 * size_of::<Sample>();
+
+/// Call it after each appended sample. Most calls do nothing, because a drop decodes two chunks.
+/// `hash` chooses the other calls. So series that get their samples together do not all drop at the same time.
+pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, hash: u64) {
+    // This is the mean number of samples between two drops. It grows with the work of a drop.
+    let period = (samples.stored_count() / 8).min(settings.chunk_bytes as usize).max(PERIOD_MIN).next_power_of_two();
+    if !hash.is_multiple_of(period as u64) || !samples.has_expired() {
         return;
     }
-    let newest_dropped = before_chunk(samples, u64::MAX, chunk_bits)
-        .and_then(|newest| before_chunk(samples, newest.saturating_sub(settings.retention_ms), chunk_bits));
-    if let Some(timestamp) = newest_dropped {
-        // With whole batches, the next drop comes after a further batch of new samples.
-        samples.remove_oldest(samples.count_before(timestamp) / batch * batch);
+    let oldest_kept = before_chunk(samples, u64::MAX, settings)
+        .and_then(|newest| before_chunk(samples, newest.saturating_sub(settings.retention_ms), settings));
+    if let Some(timestamp) = oldest_kept {
+        samples.remove_oldest(samples.count_before(timestamp));
     }
 }
 
 /// Fills a chunk of Redis with the newest samples before `end`. Returns the timestamp of the newest one that is left.
-fn before_chunk(samples: &Samples, end: u64, chunk_bits: usize) -> Option<u64> {
+fn before_chunk(samples: &Samples, end: u64, settings: &Settings) -> Option<u64> {
     let (mut bits, mut newer) = (0, [None; 2]);
     for chunk in (0..=samples.chunk_of(end)).rev() {
         for sample in samples.stored_run(chunk).iter().rev().skip_while(|sample| sample.timestamp >= end) {
-            bits += next_bits_min(sample, newer);
-            if bits > chunk_bits {
+            bits += match settings.encoding {
+                Encoding::Compressed => next_bits_min(sample, newer),
+                Encoding::Uncompressed => UNCOMPRESSED_BITS,
+            };
+            if bits > 8 * settings.chunk_bytes as usize {
                 return Some(sample.timestamp);
             }
             newer = [Some(sample), newer[0]];

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::block::BLOCK_MAX;
-use super::{Block, Run};
+use super::{Block, Finder, Run};
 use crate::{Direction, Error, Sample, TIMESTAMP_MAX, check};
 
 /// Limit for the number of samples in the tail.
@@ -47,10 +47,19 @@ impl Samples {
         self.floor = floor;
     }
 
-    /// Returns a span that contains all samples. If samples have expired, it can begin before the oldest sample.
+    fn oldest_stored_timestamp(&self) -> Option<u64> {
+        self.blocks.front().map(|block| block.first).or(self.tail.first().map(|sample| sample.timestamp))
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        self.oldest_stored_timestamp().is_some_and(|oldest| oldest < self.floor)
+    }
+
+    /// Returns the span of the samples that have not expired. Decodes at most one block.
     pub(crate) fn span(&self) -> Option<RangeInclusive<u64>> {
-        let last = self.last()?.timestamp;
-        Some(self.blocks.front().map_or(self.tail[0].timestamp, |block| block.first).max(self.floor)..=last)
+        let first =
+            if self.has_expired() { Finder::new(self).first()?.timestamp } else { self.oldest_stored_timestamp()? };
+        Some(first..=self.last()?.timestamp)
     }
 
     pub(crate) fn len(&self) -> usize {
