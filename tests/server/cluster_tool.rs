@@ -101,6 +101,7 @@ fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn up_and_down_name_the_members_outside_their_directory() {
     let expect = |output: Output, code: i32, part: &str| {
         assert!(output.status.code() == Some(code) && text(&output).contains(part), "{part}: {}", text(&output));
@@ -114,7 +115,7 @@ fn up_and_down_name_the_members_outside_their_directory() {
     expect(cluster.up(&[]), 0, &format!("{address} is also a member"));
     expect(run(&["down", "--dir", &cluster.dir()]), 0, &format!("{address} keeps running"));
     drop(added);
-    expect(cluster.up(&[]), 2, &format!("{address} does not answer. Start it"));
+    expect(cluster.up(&[]), 0, "Until then, 1 slot is not served.");
 }
 
 #[test]

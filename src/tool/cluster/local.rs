@@ -240,7 +240,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
         configure()?;
         missing.iter().try_for_each(start)?;
         println!("{} already has a cluster. Started {} of its nodes.", dir.display(), missing.len());
-        check_other_members(dir, ports)?;
+        print_other_members(dir, ports);
         return wait_for_nodes(dir, ports, || Ok(()));
     };
     let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
@@ -283,21 +283,17 @@ fn answers(member: &view::NodeView, dir: &Path) -> bool {
     matches!(client.and_then(|mut client| client.run(&["PING"])), Ok(_) | Err(ToolError::Reply { .. }))
 }
 
-/// Names the members that `up` cannot start. Fails if such a member has slots and does not answer.
-fn check_other_members(dir: &Path, ports: &[u16]) -> Result<(), ToolError> {
-    let mut unserved = 0;
+/// Names the members that `up` cannot start.
+fn print_other_members(dir: &Path, ports: &[u16]) {
     for member in other_members(dir, ports) {
         println!("{} is also a member, but `up` starts only the nodes in {}.", member.address, dir.display());
         if !answers(&member, dir) {
             println!("{} does not answer. Start it with its own cairn-server command.", member.address);
-            unserved += member.slot_count();
+            if member.slot_count() > 0 {
+                println!("Until then, {} not served.", counted(member.slot_count(), "slot is", "slots are"));
+            }
         }
     }
-    if unserved == 0 {
-        return Ok(());
-    }
-    let (slots, down) = (counted(unserved, "slot is", "slots are"), hint("down", dir));
-    Err(format!("{slots} not served. The other nodes keep running: `{down}` stops them").into())
 }
 
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
