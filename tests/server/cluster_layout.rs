@@ -110,6 +110,27 @@ fn create_finishes_its_moves_and_keeps_a_later_rebalance() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
+fn create_fills_only_the_new_shard_and_replaces_its_old_functions() {
+    let nodes = [(); 3].map(|()| start_node());
+    let [first, second, third] = [0, 1, 2].map(|at| shard(&nodes[at..=at]));
+    let run = |at: usize, command: &str| nodes[at].client().run(command);
+    let load = |at: usize, name: &str, function: &str| {
+        let code = format!(r"#!lua name={name}\nredis.register_function('{function}', function() return '{name}' end)");
+        assert_eq!(run(at, &format!("FUNCTION LOAD \"{code}\"")).text(), name);
+    };
+    succeed(&["create", &first, &second]);
+    // The rebalance must remove this mark.
+    load(0, "cairn_unfinished_layout", "mark");
+    succeed(&["rebalance", "--weight", &format!("{}=7", run(1, "CLUSTER MYID").text()), &first]);
+    [(0, "new"), (1, "new"), (2, "old")].into_iter().for_each(|(at, name)| load(at, name, "f"));
+    let output = succeed(&["create", &first, &second, &third]);
+    let moves: Vec<_> = output.lines().filter(|line| line.starts_with("Move ")).collect();
+    assert_eq!(moves, [format!("Move 7168 slots from {second} to {third}")]);
+    assert_eq!(run(2, "FCALL f 0").text(), "new");
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn shrink_ends_a_create_that_waits_for_its_first_node() {
     let nodes = [start_node()];
     let (absent, running) = (format!("127.0.0.1:{}", free_port()), shard(&nodes));

@@ -33,7 +33,7 @@ cluster:
   antiAffinity: required
   # The label of nodes that tells machines apart. Use topology.kubernetes.io/zone for zones.
   topologyKey: kubernetes.io/hostname
-  # The hook that empties pods fails after this many seconds without progress.
+  # The hook that empties pods, and the CronJob, fail after this many seconds without progress.
   # The Job that joins pods waits ten times as long, because they must start and sync.
   timeoutSeconds: 240
   # When a CronJob joins pods that have lost their volumes. Empty means that only an upgrade joins them.

@@ -18,6 +18,7 @@ use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::tool::ToolStatus;
+use crate::tool::cluster::mark;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 use crate::types::features::Feature;
@@ -117,7 +118,8 @@ impl Source {
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), ToolError> {
         let name = parse_library_header(code)?.name;
-        if self.libraries.entry(name.clone()).or_insert_with(|| code.to_vec()) != code
+        if name != mark::LIBRARY
+            && self.libraries.entry(name.clone()).or_insert_with(|| code.to_vec()) != code
             && !self.conflicts.contains(&name)
         {
             self.conflicts.push(name);

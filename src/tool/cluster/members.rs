@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
-use super::{Credentials, NodeArguments, rebalance};
+use super::{Credentials, NodeArguments, functions, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
@@ -88,7 +86,7 @@ pub fn add(
     if replica_of.is_none()
         && let Some(primary) = members.iter().find(|member| member.slot_count() > 0)
     {
-        copy_functions(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
+        functions::copy(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
     }
     let address = new.peer()?;
     client.run(&[
@@ -140,23 +138,6 @@ fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolSt
         Ok(knows_all && view::is_cluster_up(new)?)
     })?;
     rebalance::rebalance(node, &Default::default())
-}
-
-pub(super) fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), ToolError> {
-    match from.run(&["FUNCTION", "LIST", "WITHCODE"]) {
-        // The code is copied as text, because the servers may have different formats of FUNCTION DUMP.
-        Ok(OwnedFrame::Array(libraries)) => libraries
-            .iter()
-            .filter_map(library_code)
-            .try_for_each(|code| to.run(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code]).map(drop)),
-        // Redis 6 has no functions.
-        Err(error) if !error.reply().contains("unknown command") => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn library_code(library: &OwnedFrame) -> Option<&[u8]> {
-    Client::entry(library, "library_code")?.as_bytes()
 }
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,

@@ -10,7 +10,7 @@ use super::client::{Client, in_parallel};
 use super::plan::{self, Plan, Shard};
 use super::transfer::{self, Pace, Transfer};
 use super::view::{self, NodeView};
-use super::{Credentials, NodeArguments};
+use super::{Credentials, NodeArguments, mark};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::command_keyspace::MEMORY_SAMPLES;
@@ -256,7 +256,12 @@ pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result
     for (id, weight) in &arguments.weight {
         weights[find_primary(&primaries, id)?] = *weight;
     }
-    balance(&node.credentials, &primaries, &weights, arguments)
+    let status = balance(&node.credentials, &primaries, &weights, arguments)?;
+    if !arguments.pace.dry_run {
+        // A rebalance needs no permission for FUNCTION, so errors are ignored.
+        in_parallel(&primaries, |primary| mark::remove(&mut Client::connect(&primary.address, &node.credentials)?));
+    }
+    Ok(status)
 }
 
 /// Gives all slots of a primary to the other primaries with slots.

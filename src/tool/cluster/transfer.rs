@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(5);
 pub struct Pace {
     /// Only print the plan
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Move at most this many slots a second
     #[arg(long, value_name = "SLOTS", value_parser = clap::value_parser!(u16).range(1..))]
     max_rate: Option<u16>,

@@ -44,9 +44,10 @@ terminationMessagePolicy: FallbackToLogsOnError
       key: {{ quote .Values.auth.key }}
 {{- end }}
 
-{{/* The spec of a Job that runs `cairn cluster COMMAND` for the shards of the values. Takes `root` and `command`. */}}
+{{/* The spec of a Job that runs `cairn cluster COMMAND` for the shards of the values. Takes `root`, `command` and an optional `timeoutFactor`. */}}
 {{- define "cairn.job" -}}
 {{- $command := .command -}}
+{{- $timeoutFactor := default 1 .timeoutFactor -}}
 {{- with .root -}}
 {{- $root := . -}}
 template:
@@ -62,7 +63,7 @@ template:
         {{- include "cairn.container" . | nindent 8 }}
         command: [cairn, cluster, {{ $command }}]
         args:
-          - --timeout={{ mul .Values.cluster.timeoutSeconds (eq $command "create" | ternary 10 1) }}
+          - --timeout={{ mul .Values.cluster.timeoutSeconds $timeoutFactor }}
           {{- if .Values.tls.secret }}
           - --tls
           - --cacert=/tls/ca.crt

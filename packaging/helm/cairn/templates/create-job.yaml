@@ -1,5 +1,5 @@
 {{- if .Values.cluster.enabled }}
-{{- $spec := include "cairn.job" (dict "root" . "command" "create") }}
+{{- $spec := include "cairn.job" (dict "root" . "command" "create" "timeoutFactor" 10) }}
 # Joins new pods, and gives new shards their slots.
 # It is no hook: `helm install --wait` would run a hook only when the pods are ready, and they need this Job for that.
 apiVersion: batch/v1

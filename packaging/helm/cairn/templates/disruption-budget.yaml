@@ -10,4 +10,7 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "cairn.serverLabels" . | nindent 6 }}
+    # A failed upgrade can leave the pods of an emptied shard. They are never ready, and must not block evictions.
+    matchExpressions:
+      - { key: cairn/shard, operator: In, values: {{ until (int .Values.cluster.shards) | toStrings | toJson }} }
 {{- end }}

@@ -7,6 +7,7 @@
 use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::{ListedNode, OtherKind, Survey};
+use super::turn::LayoutCommand;
 use crate::base::key_slot::SLOT_COUNT;
 
 /// Returns no steps if the cluster has the layout, and serves clients.
@@ -35,7 +36,7 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     }
     survey.nodes.iter().try_for_each(require_working)?;
     let ids = primaries.iter().map(|primary| primary.own.id.clone()).collect();
-    let balance = Step::Balance { seed: seed.address.clone(), ids, needs_room: false };
+    let balance = Step::Balance { seed: seed.address.clone(), ids, command: LayoutCommand::Create };
     let is_unfinished = primaries.iter().any(|primary| primary.own.slot_count() == 0 || primary.has_mark);
     Ok(if is_unfinished { vec![balance] } else { Vec::new() })
 }
@@ -86,11 +87,12 @@ fn replicate(survey: &Survey, primaries: &[&ListedNode]) -> Vec<Step> {
 /// Gives each primary of a new cluster its range. In any other cluster, a slot without an owner may have had keys.
 fn assign_slots(seed: &ListedNode, primaries: &[&ListedNode]) -> Result<Vec<Step>, Obstacle> {
     let missing = SLOT_COUNT.saturating_sub(seed.assigned_slots());
+    let is_empty = primaries.iter().all(|primary| primary.report.key_count() == 0);
     let mut steps = Vec::new();
     for (at, primary) in primaries.iter().enumerate().filter(|_| missing > 0) {
         let [first, end] = [at, at + 1].map(|at| (SLOT_COUNT * at / primaries.len()) as u16);
         match primary.own.ranges[..] {
-            [] if primary.report.key_count() == 0 && first < end => {
+            [] if is_empty && first < end => {
                 steps.push(Step::AssignSlots { node: primary.address.clone(), first, last: end - 1 });
             }
             [(own_first, own_last)] if (own_first, own_last + 1) == (first, end) => {}
@@ -141,6 +143,13 @@ mod tests {
         assert_eq!(next_steps(&survey), Ok(Vec::new()));
         survey.nodes[1].has_mark = true;
         assert_eq!(outcome(next_steps(&survey)), "Give each of the 2 shards its share of the slots");
+    }
+
+    #[test]
+    fn the_slots_of_a_lost_shard_get_no_empty_owner() {
+        let mut survey = survey("a c", &["a=0-8191 c"]);
+        survey.nodes[0].report.info = "db0:keys=1,expires=0".into();
+        assert_eq!(next_steps(&survey), Err(Obstacle::MissingSlots(8192)));
     }
 
     #[test]

@@ -13,8 +13,8 @@
 //! Only `shrink` removes a node that still exists.
 
 mod arguments;
+mod balance;
 mod create;
-mod mark;
 mod memory;
 mod obstacle;
 mod rounds;

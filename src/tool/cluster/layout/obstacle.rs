@@ -128,7 +128,10 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::NoPrimary(node) => write!(out, "the listed shard of {node} has only replicas"),
             Obstacle::NoCluster => out.write_str("no listed node that answers is part of a cluster"),
-            Obstacle::DifferentView(node) => write!(out, "{node} does not agree with the other nodes yet"),
+            Obstacle::DifferentView(node) => write!(
+                out,
+                "{node} does not agree with the other nodes yet. A removed node can join again after 60 seconds"
+            ),
             Obstacle::NotSynced(node) => write!(out, "{node} has not synced with its primary yet"),
             Obstacle::NotServing(node) => write!(out, "{node} does not serve clients yet"),
         }

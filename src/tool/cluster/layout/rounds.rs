@@ -15,6 +15,7 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 use crate::tool::cluster::interrupt::Interrupt;
 use crate::tool::error::ToolError;
+use crate::tool::plural::counted;
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// An obstacle is printed if the rounds have run no step for this time.
@@ -27,7 +28,8 @@ pub(super) type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
 pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
     run(arguments, LayoutCommand::Create, super::create::next_steps)?;
     let (shards, nodes) = (arguments.shards.len(), arguments.shards.iter().map(|shard| shard.0.len()).sum::<usize>());
-    println!("The cluster has {nodes} nodes in {shards} shards, and all {SLOT_COUNT} slots are served.");
+    let (nodes, shards) = (counted(nodes, "node", "nodes"), counted(shards, "shard", "shards"));
+    println!("The cluster has {nodes} in {shards}, and all {SLOT_COUNT} slots are served.");
     Ok(ToolStatus::Intact)
 }
 

@@ -8,6 +8,7 @@
 use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::{ListedNode, Other, OtherKind, Survey};
+use super::turn::LayoutCommand;
 
 /// Returns no steps if all members of the cluster are listed.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
@@ -48,7 +49,7 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     }
     let is_target = |node: &&ListedNode| node.own.slot_count() > 0 && seed.knows(&node.own.id);
     let ids = survey.nodes.iter().filter(is_target).map(|node| node.own.id.clone()).collect();
-    Ok(vec![Step::Balance { seed: seed.address.clone(), ids, needs_room: true }])
+    Ok(vec![Step::Balance { seed: seed.address.clone(), ids, command: LayoutCommand::Shrink }])
 }
 
 /// Returns `None` if the command line lists no replica of the primary.
@@ -66,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_shard_leaves_after_its_slots_and_its_replica_leaves_first() {
-        let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()], needs_room: true };
+        let drain = Step::Balance { seed: "a:1".into(), ids: vec!["a".into()], command: LayoutCommand::Shrink };
         assert_eq!(next_steps(&survey("ab", &["a=0-8191 b>a c=8192-16383 d>c"])), Ok(vec![drain]));
         assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c d>c"]), "Remove the node d; Remove the node c");
         assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c>a d>c"]), "Remove the node d; Remove the node c");

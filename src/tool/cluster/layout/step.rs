@@ -3,14 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use super::mark;
-use super::memory::MemoryReports;
+use super::balance;
 use super::obstacle::Obstacle;
 use super::survey::Other;
-use crate::base::key_slot::SLOT_COUNT;
+use super::turn::LayoutCommand;
 use crate::tool::cluster::client::Client;
-use crate::tool::cluster::view::{self, NodeView};
-use crate::tool::cluster::{Credentials, members, rebalance};
+use crate::tool::cluster::{Credentials, members};
 use crate::tool::error::ToolError;
 
 /// `node` and `seed` are the addresses of listed nodes. `seed` is a member of the cluster.
@@ -32,12 +30,11 @@ pub(super) enum Step {
         first: u16,
         last: u16,
     },
-    /// Gives the primaries with these ids equal shares, and all other primaries no slots.
+    /// Gives the primaries with these ids their shares, and all other primaries no slots.
     Balance {
         seed: String,
         ids: Vec<String>,
-        /// If true, nothing moves unless all keys fit. A full cache must be able to grow, so `create` does not check.
-        needs_room: bool,
+        command: LayoutCommand,
     },
     FailOver {
         node: String,
@@ -66,7 +63,7 @@ impl Step {
             Step::AssignSlots { node, first, last } => {
                 send(node, &["ADDSLOTSRANGE", &first.to_string(), &last.to_string()])
             }
-            Step::Balance { seed, ids, needs_room } => match balance(seed, ids, *needs_room, credentials) {
+            Step::Balance { seed, ids, command } => match balance::run(seed, ids, *command, credentials) {
                 Ok(Some(shortage)) => return Err(shortage),
                 result => result.map(drop),
             },
@@ -75,41 +72,6 @@ impl Step {
         };
         result.map_err(Obstacle::StepFailed)
     }
-}
-
-/// Returns an obstacle, and changes nothing, if `needs_room` is true and the keys do not fit.
-fn balance(
-    seed: &str,
-    ids: &[String],
-    needs_room: bool,
-    credentials: &Credentials,
-) -> Result<Option<Obstacle>, ToolError> {
-    let primaries = view::read_primaries(seed, credentials)?;
-    // After a failover since the survey, the new primary would get the weight 0.
-    if let Some(id) = ids.iter().find(|id| primaries.iter().all(|primary| primary.id != **id)) {
-        return Err(format!("{id} is no longer a working primary").into());
-    }
-    let is_kept = |primary: &NodeView| ids.contains(&primary.id);
-    let weights: Vec<f64> = primaries.iter().map(|primary| if is_kept(primary) { 1.0 } else { 0.0 }).collect();
-    let memory = MemoryReports::read(&primaries, credentials)?;
-    if needs_room && let Some(shortage) = memory.find_shortage(&weights)? {
-        return Ok(Some(shortage));
-    }
-    if let Some(source) = primaries.iter().find(|primary| primary.slot_count() > 0) {
-        for new in primaries.iter().filter(|primary| is_kept(primary) && primary.slot_count() == 0) {
-            let [from, to] = [source, new].map(|node| Client::connect(&node.address, credentials));
-            members::copy_functions(&mut from?, &mut to?)?;
-        }
-    }
-    let kept = || primaries.iter().filter(|primary| is_kept(primary));
-    for target in kept().filter(|primary| primary.slot_count() < SLOT_COUNT / ids.len()) {
-        mark::set(&mut Client::connect(&target.address, credentials)?)?;
-    }
-    let result = rebalance::balance(credentials, &primaries, &weights, &Default::default());
-    memory.print_evictions();
-    result?;
-    kept().try_for_each(|primary| mark::remove(&mut Client::connect(&primary.address, credentials)?))?;
-    Ok(None)
 }
 
 impl fmt::Display for Step {

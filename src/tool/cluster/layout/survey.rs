@@ -5,11 +5,10 @@
 use std::net::SocketAddr;
 
 use super::arguments::LayoutArguments;
-use super::mark;
 use super::obstacle::Obstacle;
-use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel, split_address};
 use crate::tool::cluster::view::{NodeReport, NodeView, REPORT_TIMEOUT};
+use crate::tool::cluster::{Credentials, mark};
 
 /// A node that the command line lists, and that has answered.
 pub(super) struct ListedNode {
@@ -21,7 +20,7 @@ pub(super) struct ListedNode {
     /// Its own line of CLUSTER NODES.
     pub own: NodeView,
     pub report: NodeReport,
-    /// True for a primary that has got slots from a command that has not finished.
+    /// True for a primary that a command has begun to fill or to empty.
     pub has_mark: bool,
 }
 

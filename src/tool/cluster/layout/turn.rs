@@ -22,7 +22,7 @@ use crate::tool::error::ToolError;
 /// Time between two renewals of the names. The shortest `timeout` of a server is one second.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(300);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LayoutCommand {
     Create,
     Shrink,
