@@ -107,6 +107,7 @@ def compare_deletes_on_replica(primary, replica, random):
         for start in range(10, 400, 40):
             lines += [f"TS.ADD s {start + time} {time}" for time in sorted(random.sample(range(40), 4))]
             lines += [f"TS.DEL s {start + random.randrange(20, 40)} +"] * random.randrange(2)
+        lines += [f"TS.DEL s {random.randrange(300)} {random.randrange(300, 360)}", "TS.ADD s 420 1"]
         for line in lines:
             primary.client.raw(*line.split())
         assert primary.client("WAIT", 1, 10_000) == b"1", (lines, replica.log())

@@ -13,7 +13,7 @@ fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
     cx.session.relay_buffer.is_some() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
 }
 
-/// Reports a failure to the replica or to the import. The command itself goes on.
+/// Records a failure, which this replica or the import handles after the request.
 fn report(cx: &mut Cx<'_>, error: &ReplyError) {
     note_failure(cx.session, Some(cx.command), &[], error, true);
     before_propagation(cx);
@@ -44,12 +44,11 @@ pub(super) fn watch_expired_samples<T>(
 ) -> T {
     let old_oldest = peek(cx, key).filter(|series| series.has_expired_samples()).and_then(Series::oldest);
     let result = change(cx);
-    let may_return = old_oldest.is_some_and(|old| match peek(cx, key).and_then(Series::oldest) {
-        Some(oldest) => oldest.timestamp < old.timestamp,
-        // Redis can still have samples before the deleted ones.
-        None => deleted_from > Some(0),
-    });
-    if may_return {
+    let Some((old_oldest, series)) = old_oldest.zip(peek(cx, key)) else { return result };
+    let have_returned = series.oldest().is_some_and(|oldest| oldest.timestamp < old_oldest.timestamp);
+    // Redis can still have expired samples before the deleted ones. Cairn would not notice their return.
+    let only_redis_has_some = !series.has_expired_samples() && deleted_from.is_some_and(|from| from > 0);
+    if have_returned || only_redis_has_some {
         note_other_result(cx);
     }
     result

@@ -39,7 +39,9 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
     let old_newest = series.newest().map(|newest| newest.timestamp);
     let outcome = Operation::Delete(from, to).run(cx, key)?;
-    if old_newest.is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, from, newest))) {
+    if old_newest
+        .is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, (from, to), newest)))
+    {
         note_other_result(cx);
     }
     links::apply_changes(cx, key, outcome.changes, false)?;
@@ -48,10 +50,11 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
 
 /// Returns true if a delete can give a rule another state in Redis. The README of `cairn-series` lists these cases.
 /// The source already shows the delete, and the destination does not.
-fn may_differ_in_redis(cx: &mut Cx<'_>, key: &[u8], old_rule: &Rule, from: u64, old_newest: u64) -> bool {
+fn may_differ_in_redis(cx: &mut Cx<'_>, key: &[u8], old_rule: &Rule, (from, to): (u64, u64), old_newest: u64) -> bool {
     let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
     let is_first_write = old_rule.latest().is_none();
-    if is_first_write || (old_rule.aggregator() == Aggregator::TimeWeightedAverage && from <= old_newest) {
+    let reaches_open_bucket = from <= old_newest && Some(to) >= open_bucket(old_rule);
+    if is_first_write || (old_rule.aggregator() == Aggregator::TimeWeightedAverage && reaches_open_bucket) {
         return true;
     }
     let open = peek(cx, key).and_then(|source| open_bucket(source.rule(old_rule.destination())?));

@@ -4,7 +4,7 @@
 //! timestamp far in the future can be undone, and a rule does not replace a finished bucket with a part of it.
 //!
 //! Redis drops only whole chunks, and only when it begins a new chunk. Cairn has no such chunks. While the
-//! settings stay the same, it keeps as much as Redis can keep:
+//! settings stay the same, it keeps at least as many samples as Redis:
 //!
 //! ```text
 //!  dropped | one chunk | the retention | the newest chunk |
@@ -18,7 +18,7 @@ const PERIOD_MIN: usize = 256;
 const UNCOMPRESSED_BITS: usize = 8 * size_of::<Sample>();
 
 /// Call it after each appended sample. Most calls do nothing, because a drop decodes two chunks.
-/// `hash` chooses the other calls. So series that get their samples together do not all drop at the same time.
+/// `hash` decides which calls drop samples. So series that are written together drop at different times.
 pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, hash: u64) {
     // This is the mean number of samples between two drops. It grows with the work of a drop.
     let period = (samples.stored_count() / 8).min(settings.chunk_bytes as usize).max(PERIOD_MIN).next_power_of_two();
