@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -29,6 +30,8 @@ const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// After this time, a connection accepts no new request.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// A connection ends if its client reads nothing for this long. Its response can hold a permit that others need.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte that a TLS client sends. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -95,6 +98,7 @@ fn make_room(connections: &mut Vec<OpenConnection>) {
 
 async fn serve(socket: TcpStream, acceptor: Arc<Acceptor>, is_working: Arc<AtomicBool>) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    SockRef::from(&socket).set_tcp_user_timeout(Some(STALL_TIMEOUT))?;
     let mut first_byte = [0];
     timeout(READ_TIMEOUT, socket.peek(&mut first_byte)).await??;
     let stream = match first_byte {

@@ -85,6 +85,25 @@ fn requests_and_unread_responses_evict_no_keys() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn clients_that_stop_reading_do_not_keep_others_out() {
+    let (server, address) = start(&[]);
+    server.client().run("SETRANGE zeros 60000 x");
+    let request = |count: usize| {
+        let input = json!({ "node": "", "db": "0", "commands": vec![["GET", "zeros"]; count] }).to_string();
+        format!("POST /api/run HTTP/1.0\r\nX-Cairn-Page: 1\r\nContent-Length: {}\r\n\r\n{input}", input.len())
+    };
+    let _stalled = [(); 8].map(|()| {
+        let mut socket = TcpStream::connect(&address).unwrap();
+        socket.write_all(request(33).as_bytes()).unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    });
+    // Each refused request has waited 10 seconds for a permit.
+    assert!((0..4).any(|_| send(&address, &request(1)).0 == 200));
+}
+
+#[test]
 fn the_tool_recognises_the_port_of_the_page() {
     let (_server, address) = start(&[]);
     cairn(&["cluster", "status", &address]).expect(2, "is the port of a web page");
