@@ -290,7 +290,10 @@ fn print_other_members(dir: &Path, ports: &[u16]) {
         if !answers(&member, dir) {
             println!("{} does not answer. Start it with its own cairn-server command.", member.address);
             if member.slot_count() > 0 {
-                println!("Until then, {} not served.", counted(member.slot_count(), "slot is", "slots are"));
+                println!(
+                    "Until then, {} not served. By default, the whole cluster then goes down.",
+                    counted(member.slot_count(), "slot is", "slots are")
+                );
             }
         }
     }

@@ -1,7 +1,7 @@
-//! The *mark* of a primary that `create` has begun to fill, or that `shrink` has begun to empty.
+//! The *mark* of a primary that `create` has begun to fill.
 //!
 //! The slots alone do not tell an interrupted command from a rebalance by keys or load. So `create` gives slots only to
-//! primaries that are empty or marked. Each complete `create`, `shrink` or `rebalance` removes the marks.
+//! primaries that are empty or marked. When `create`, `shrink` or `rebalance` has finished its moves, the marks go.
 //!
 //! The mark is a function library. So it belongs to no slot, is never evicted, and survives restarts and failovers.
 //! A server without functions gets no mark. The tool never copies it to another primary.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
-use super::{Credentials, NodeArguments, functions, rebalance};
+use super::{Credentials, NodeArguments, functions, mark, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
@@ -87,6 +87,7 @@ pub fn add(
         && let Some(primary) = members.iter().find(|member| member.slot_count() > 0)
     {
         functions::copy(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
+        mark::remove(&mut new)?;
     }
     let address = new.peer()?;
     client.run(&[

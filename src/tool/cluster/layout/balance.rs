@@ -40,19 +40,12 @@ pub(super) fn run(
         return Ok(Some(shortage));
     }
     let source = primaries.iter().find(|primary| primary.slot_count() > 0).ok_or("no primary has slots")?;
-    for primary in &primaries {
-        match (is_kept(&primary), primary.slot_count()) {
-            (true, 0) => {
-                let new = &mut connect(primary)?;
-                // A node that was a member before still has the functions of that time.
-                functions::run(new, &["FLUSH"])?;
-                functions::copy(&mut connect(source)?, new)?;
-                mark::set(new)?;
-            }
-            // If the user gives up this `shrink`, `create` fills the primary again. A full one refuses the mark.
-            (false, 1..) => _ = mark::set(&mut connect(primary)?),
-            (true, 1..) | (false, 0) => {}
-        }
+    for primary in primaries.iter().filter(|primary| is_kept(primary) && primary.slot_count() == 0) {
+        let new = &mut connect(primary)?;
+        // A node that was a member before still has the functions of that time.
+        functions::run(new, &["FLUSH"])?;
+        functions::copy(&mut connect(source)?, new)?;
+        mark::set(new)?;
     }
     let result = rebalance::balance(credentials, &primaries, &weights, &Default::default());
     memory.print_evictions();

@@ -20,7 +20,7 @@ pub(super) struct ListedNode {
     /// Its own line of CLUSTER NODES.
     pub own: NodeView,
     pub report: NodeReport,
-    /// True for a primary that a command has begun to fill or to empty.
+    /// True for a primary that `create` has begun to fill.
     pub has_mark: bool,
 }
 
