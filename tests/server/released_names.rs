@@ -114,6 +114,7 @@ fn info_fields_exist() {
     let paused = Server::start_with(&["--replicaof", "127.0.0.1", &stopping.port().to_string()]);
     let mut client = stopping.client();
     wait_until("the replica is online", || client.run("INFO replication").text().contains("state=online"));
+    collect_with(&mut paused.client(), "master_link_up_since_seconds");
     paused.signal("STOP");
     assert_eq!(client.run("SET k v"), Reply::ok());
     stopping.signal("TERM");
