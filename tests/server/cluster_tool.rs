@@ -115,7 +115,8 @@ fn up_and_down_name_the_members_outside_their_directory() {
     expect(cluster.up(&[]), 0, &format!("{address} is also a member"));
     expect(run(&["down", "--dir", &cluster.dir()]), 0, &format!("{address} keeps running"));
     drop(added);
-    expect(cluster.up(&[]), 0, "Until then, 1 slot is not served.");
+    // One of two primaries is no majority, so the local node never accepts commands.
+    expect(cluster.up(&[]), 2, "Until then, 1 slot is not served.");
 }
 
 #[test]
