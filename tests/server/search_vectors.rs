@@ -197,6 +197,8 @@ fn a_restart_takes_the_saved_graph_and_survives_a_damaged_one() {
     send_all(&mut server.client(), writes(300, &mut random).into_iter());
     check(&mut server.client(), "FT.ALTER i SCHEMA ADD other TAG => +OK\nDEL d:1000 d:1001\nHSET d:new v aaaaaaaa");
     server.kill();
+    // A server can remove a damaged file while its new graph is still small.
+    let saved = fs::read(&path).unwrap();
     for is_damaged in [false, true] {
         server = Server::start_with_defaults(&directory);
         wait_for_graph(&mut server.client());
@@ -207,7 +209,7 @@ fn a_restart_takes_the_saved_graph_and_survives_a_damaged_one() {
         );
         assert_eq!(server.log().contains("is damaged"), is_damaged);
         server.kill();
-        fs::write(&path, &fs::read(&path).unwrap()[1..]).unwrap();
+        fs::write(&path, &saved[1..]).unwrap();
     }
     server = Server::start_with_defaults(&directory);
     check(&mut server.client(), "FT.DROPINDEX i => +OK");
