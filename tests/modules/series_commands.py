@@ -117,6 +117,35 @@ def compare_deletes_on_replica(primary, replica, random):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+def compare_corrections_on_replica(primary, replica):
+    """If Redis computes a bucket again, it does not skip NaN. So the replica needs a full sync."""
+    follow(replica, primary)
+    for aggregator, change in (
+        ("max", "TS.ADD s 12 1"),
+        ("sum", "TS.ADD s 22 1"),
+        ("count", "TS.DEL s 13 13"),
+        ("twa", "TS.MADD s 2 5"),
+    ):
+        lines = ["FLUSHALL", "TS.CREATE s", "TS.CREATE d", f"TS.CREATERULE s d AGGREGATION {aggregator} 10"]
+        for line in [*lines, "TS.MADD s 1 1 s 11 nan s 13 2 s 21 3 s 25 nan", change, "TS.ADD s 31 1"]:
+            primary.client.raw(*line.split())
+            assert primary.client("WAIT", 1, 30_000) == b"1", (aggregator, replica.log())
+        assert is_same(*(it.client.raw("TS.RANGE", "d", "-", "+") for it in (primary, replica))), (aggregator, change)
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
+def compare_ignored_buckets(primary, replica, random):
+    """IGNORE in a destination drops the same buckets in both servers."""
+    follow(replica, primary)
+    lines = ["FLUSHALL", "TS.CREATE s", "TS.CREATE d IGNORE 30 4", "TS.CREATERULE s d AGGREGATION sum 10"]
+    for line in [*lines, *(f"TS.ADD s {time} {random.randrange(9)}" for time in range(1, 600, 6))]:
+        # Redis sends a second reply for a dropped bucket. A script hides it.
+        primary.client("EVAL", "redis.call(unpack(ARGV)) return 1", 0, *line.split())
+    assert primary.client("WAIT", 1, 10_000) == b"1", replica.log()
+    assert is_same(*(it.client.raw("TS.RANGE", "d", "-", "+") for it in (primary, replica)))
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
 COUNT_AFTER = """
 for _, line in ipairs(ARGV) do
     local words = {}
@@ -188,8 +217,10 @@ def main():
         compare_replica(redis, cairn, random)
         compare_replica(cairn, redis, random)
         compare_deletes_on_replica(cairn, redis, random)
-        compare_returned_samples_on_replica(redis, cairn)
-        compare_returned_samples_on_replica(cairn, redis)
+        for pair in ((redis, cairn), (cairn, redis)):
+            compare_returned_samples_on_replica(*pair)
+            compare_corrections_on_replica(*pair)
+            compare_ignored_buckets(*pair, random)
         check_refused_sample(redis, cairn)
     print("ok  rules on replicas\n4 passed, 0 failed")
 

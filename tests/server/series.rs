@@ -161,6 +161,21 @@ fn expired_samples_survive_a_copy_and_a_time_without_rules() {
 }
 
 #[test]
+fn ignore_in_a_destination_drops_buckets_but_no_corrections() {
+    let conversation = r#"
+        TS.ALTER sums IGNORE 100 5
+        TS.MADD raw 1 1 raw 11 2 raw 21 1 raw 31 50 raw 41 1
+        TS.RANGE sums - +                   => [[:0 +1] [:30 +50]]
+        TS.MADD raw 12 1 raw 32 1
+        TS.RANGE sums - +                   => [[:0 +1] [:10 +3] [:30 +51]]
+    "#;
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, OPTIONS);
+    check(&mut server.client(), &format!("{LINKED}\n{conversation}"));
+    assert_eq!(digest(&server), digest(&server.kill_and_restart(&directory, OPTIONS)));
+}
+
+#[test]
 fn a_delete_keeps_the_buckets_of_expired_samples() {
     let conversation = r#"
         TS.ALTER raw RETENTION 50

@@ -86,11 +86,7 @@ impl Accumulator {
         let numbers = || values.iter().copied().filter(|value| !value.is_nan());
         match &mut self.state {
             State::Count(count) => {
-                let added = match self.aggregator {
-                    Aggregator::CountAll => values.len(),
-                    Aggregator::CountNan => values.len() - numbers().count(),
-                    _ => numbers().count(),
-                };
+                let added = values.iter().filter(|value| self.aggregator.uses(**value)).count();
                 *count += added as f64;
                 self.has_samples |= added > 0;
                 return;

@@ -65,6 +65,11 @@ impl Aggregator {
         }
     }
 
+    /// Returns false if the aggregator skips samples with this value.
+    pub(crate) fn uses(self, value: f64) -> bool {
+        self == Self::CountAll || value.is_nan() == (self == Self::CountNan)
+    }
+
     /// Returns true if REDUCE accepts the aggregator.
     pub fn is_reducer(self) -> bool {
         !matches!(self, Self::First | Self::Last | Self::TimeWeightedAverage)

@@ -21,7 +21,7 @@ pub use filter::{Condition, Filter};
 pub use labels::Labels;
 pub use policy::{CompactionPolicy, PolicyRule};
 pub use query::{AGGREGATORS_MAX, Aggregation, BUCKETS_MAX, BucketTimestamp, Group, Member, Query, Rows, group};
-pub use rule::{Change, Edit, Rule};
+pub use rule::{Change, Edit, Rule, RuleResults};
 pub use series::{Added, Deleted, Series};
 pub use settings::{DuplicatePolicy, Encoding, Ignore, Settings};
 pub use storage::ChunkInfo;

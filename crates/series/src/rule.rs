@@ -6,7 +6,7 @@
 use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::sync::Arc;
 
-use crate::accumulator::Accumulator;
+use crate::accumulator::{Accumulator, State};
 use crate::storage::{Finder, Samples};
 use crate::{Aggregator, Buckets, Direction, Sample};
 
@@ -17,6 +17,14 @@ pub struct Rule {
     /// `None` until a write reaches the rule, and while the source is empty.
     pub(crate) open: Option<Range<u64>>,
     pub(crate) accumulator: Accumulator,
+}
+
+/// What the rules of a series have done for one write.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RuleResults {
+    pub changes: Vec<Change>,
+    /// True if a rule has computed a bucket again, and Redis can get another value for it. See the README.
+    pub may_differ_in_redis: bool,
 }
 
 /// An edit that the caller must give to [`crate::Series::apply`] of the series with the key `destination`.
@@ -56,11 +64,11 @@ impl Rule {
     }
 
     /// Handles a sample that is newer than all others.
-    pub(crate) fn after_append(&mut self, sample: Sample, changes: &mut Vec<Change>) {
+    pub(crate) fn after_append(&mut self, sample: Sample, results: &mut RuleResults) {
         if let Some(closed) = self.open.take_if(|open| sample.timestamp >= open.end) {
             if self.accumulator.has_samples {
                 let value = self.accumulator.value(closed.end, Some(sample));
-                changes.push(self.change(Edit::Upsert(Sample { timestamp: closed.start, value })));
+                results.changes.push(self.change(Edit::Upsert(Sample { timestamp: closed.start, value })));
             }
             self.accumulator.start_next_bucket();
         }
@@ -69,12 +77,12 @@ impl Rule {
     }
 
     /// Handles a late sample, or a new value for an old timestamp. `samples` already contains this change.
-    pub(crate) fn after_upsert(&mut self, timestamp: u64, samples: &Samples, changes: &mut Vec<Change>) {
+    pub(crate) fn after_upsert(&mut self, timestamp: u64, samples: &Samples, results: &mut RuleResults) {
         let bucket = self.buckets.around(timestamp);
         if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {
-            self.reopen(samples);
+            self.reopen(samples, results);
         } else {
-            changes.push(self.change(self.recompute(&bucket, samples)));
+            self.recompute(&bucket, samples, results);
         }
     }
 
@@ -84,7 +92,7 @@ impl Rule {
         span: &RangeInclusive<u64>,
         old_newest: u64,
         samples: &Samples,
-        changes: &mut Vec<Change>,
+        results: &mut RuleResults,
     ) {
         let [first, last, old_open] = [*span.start(), *span.end(), old_newest].map(|it| self.buckets.index_of(it));
         // If no sample is left, the buckets before the span stay. Their samples have expired.
@@ -92,20 +100,20 @@ impl Rule {
 
         // Only the two outer buckets can still have samples.
         if first < open {
-            changes.push(self.change(self.recompute(&self.buckets.get(first), samples)));
-            self.delete_buckets(first + 1..last.min(open), changes);
+            self.recompute(&self.buckets.get(first), samples, results);
+            self.delete_buckets(first + 1..last.min(open), results);
         }
         if first < last && last < open {
-            changes.push(self.change(self.recompute(&self.buckets.get(last), samples)));
+            self.recompute(&self.buckets.get(last), samples, results);
         }
         if last >= old_open {
             // If the open bucket has lost all samples, an earlier bucket opens again.
             // The destination keeps what it has between this bucket and the span.
             if open < old_open {
-                self.delete_buckets(open..open + 1, changes);
+                self.delete_buckets(open..open + 1, results);
             }
-            self.delete_buckets(first.max(open + 1)..old_open, changes);
-            self.reopen(samples);
+            self.delete_buckets(first.max(open + 1)..old_open, results);
+            self.reopen(samples, results);
         }
     }
 
@@ -113,41 +121,60 @@ impl Rule {
         Change { destination: Arc::clone(&self.destination), edit }
     }
 
-    fn delete_buckets(&self, indexes: Range<u64>, changes: &mut Vec<Change>) {
+    fn delete_buckets(&self, indexes: Range<u64>, results: &mut RuleResults) {
         if !indexes.is_empty() {
             let span = self.buckets.get(indexes.start).start..=self.buckets.get(indexes.end - 1).start;
-            changes.push(self.change(Edit::Delete(span)));
+            results.changes.push(self.change(Edit::Delete(span)));
         }
     }
 
     /// Computes the open bucket again.
-    fn reopen(&mut self, samples: &Samples) {
+    fn reopen(&mut self, samples: &Samples, results: &mut RuleResults) {
+        // In Redis, only an appended sample opens the first bucket, or marks a bucket as not empty.
+        results.may_differ_in_redis |= !self.accumulator.has_samples;
         self.open = samples.last().map(|newest| self.buckets.around(newest.timestamp));
         self.accumulator = match &self.open {
-            Some(open) => self.accumulate(open, samples),
+            Some(open) => self.accumulate(open, samples, results),
             None => Accumulator::new(self.aggregator()),
         };
     }
 
-    /// Returns the edit that gives a closed bucket its current value.
-    fn recompute(&self, bucket: &Range<u64>, samples: &Samples) -> Edit {
-        let accumulator = self.accumulate(bucket, samples);
-        if !accumulator.has_samples {
-            return Edit::Delete(bucket.start..=bucket.start);
+    /// Gives a closed bucket its current value.
+    fn recompute(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) {
+        let (accumulator, mut neighbor) = (self.accumulate(bucket, samples, results), None);
+        if accumulator.uses_neighbors() {
+            neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
         }
-        let neighbor = accumulator.uses_neighbors().then(|| Finder::new(samples).number_from(bucket.end)).flatten();
-        Edit::Upsert(Sample { timestamp: bucket.start, value: accumulator.value(bucket.end, neighbor) })
+        results.changes.push(self.change(if accumulator.has_samples {
+            Edit::Upsert(Sample { timestamp: bucket.start, value: accumulator.value(bucket.end, neighbor) })
+        } else {
+            Edit::Delete(bucket.start..=bucket.start)
+        }));
     }
 
-    fn accumulate(&self, bucket: &Range<u64>, samples: &Samples) -> Accumulator {
+    fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
         let mut accumulator = Accumulator::new(self.aggregator());
         if accumulator.uses_neighbors() {
-            accumulator.set_neighbor(Finder::new(samples).number_before(bucket.start));
+            accumulator
+                .set_neighbor(Finder::new(samples).before(bucket.start, |value| results.accepts_neighbor(value)));
         }
+        let mut has_skipped = false;
         let _ = samples.scan(&(bucket.start..=bucket.end - 1), Direction::Forward, |timestamps, values| {
+            has_skipped |= values.iter().any(|value| !self.aggregator().uses(*value));
             accumulator.add(bucket.start, timestamps, values);
             ControlFlow::Continue(())
         });
+        // When Redis computes a bucket again, it skips no value. But NaN does not change the extremes of numbers.
+        let has_extremes = accumulator.has_samples && matches!(accumulator.state, State::Extremes { .. });
+        results.may_differ_in_redis |= has_skipped && !has_extremes;
         accumulator
+    }
+}
+
+impl RuleResults {
+    /// Returns false for NaN, and notes that Redis would accept it.
+    fn accepts_neighbor(&mut self, value: f64) -> bool {
+        self.may_differ_in_redis |= value.is_nan();
+        !value.is_nan()
     }
 }

@@ -4,12 +4,10 @@ use std::ops::{Range, RangeInclusive};
 use std::ptr;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
-    ARC_BYTES, Aggregator, Buckets, Change, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, Sample, Settings,
+    ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
     TIMESTAMP_MAX, check,
 };
 
@@ -26,8 +24,8 @@ pub struct Series {
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "the caller applies the changes"]
 pub enum Added {
-    /// The series has the sample. The changes are those of its rules.
-    Stored(Vec<Change>),
+    /// The series has the sample.
+    Stored(RuleResults),
     /// The sample is within the limits of IGNORE, and the series is unchanged.
     Ignored { newest_timestamp: u64 },
 }
@@ -38,7 +36,7 @@ pub struct Deleted {
     /// As in Redis, it includes expired samples.
     pub sample_count: usize,
     /// As in Redis, the rules compute their buckets again even if no sample was deleted.
-    pub changes: Vec<Change>,
+    pub rules: RuleResults,
 }
 
 impl Series {
@@ -97,10 +95,8 @@ impl Series {
     pub fn write_and_trim<T>(&mut self, key: &[u8], write: impl FnOnce(&mut Self) -> T) -> T {
         let old_newest = self.newest().map(|newest| newest.timestamp);
         let result = write(self);
-        if self.samples.floor() > 0
-            && let Some(newest) = self.newest().filter(|it| Some(it.timestamp) > old_newest)
-        {
-            drop_expired(&mut self.samples, &self.settings, xxh3_64_with_seed(key, newest.timestamp));
+        if self.samples.floor() > 0 && self.newest().map(|newest| newest.timestamp) > old_newest {
+            drop_expired(&mut self.samples, &self.settings, key);
         }
         result
     }
@@ -111,25 +107,30 @@ impl Series {
         if sample.timestamp < self.samples.floor() {
             return Err(Error::Expired);
         }
-        let mut changes = Vec::new();
+        let mut results = RuleResults::default();
         match self.newest() {
-            Some(newest) if policy == DuplicatePolicy::Last && self.settings.ignore.covers(newest, sample) => {
+            Some(newest) if policy == DuplicatePolicy::Last && self.ignores(sample) => {
                 return Ok(Added::Ignored { newest_timestamp: newest.timestamp });
             }
             Some(newest) if sample.timestamp <= newest.timestamp => {
                 self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
-                self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut changes));
+                self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut results));
             }
             _ => {
                 self.samples.push(sample);
                 self.update_floor();
-                self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut changes));
+                self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut results));
             }
         }
-        Ok(Added::Stored(changes))
+        Ok(Added::Stored(results))
     }
 
-    /// Returns false if a sample with this timestamp certainly gives no [`Change`].
+    /// Returns true if a sample is within the limits of IGNORE.
+    pub fn ignores(&self, sample: Sample) -> bool {
+        self.newest().is_some_and(|newest| self.settings.ignore.covers(newest, sample))
+    }
+
+    /// Returns false if a sample with this timestamp certainly gives no [`crate::Change`].
     pub fn may_change_destinations(&self, timestamp: u64) -> bool {
         // A stored form can have an open bucket without the newest sample.
         let has_both = |open: &Range<u64>| {
@@ -176,9 +177,9 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
-        let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), changes: Vec::new() };
+        let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
         for rule in &mut self.rules {
-            rule.after_delete(&(from..=to), old_newest.timestamp, &self.samples, &mut deleted.changes);
+            rule.after_delete(&(from..=to), old_newest.timestamp, &self.samples, &mut deleted.rules);
         }
         Ok(deleted)
     }

@@ -52,7 +52,7 @@ impl Random {
 
 fn add(series: &mut Series, timestamp: u64, value: f64) -> Vec<Change> {
     match series.write_and_trim(b"key", |it| it.add(Sample { timestamp, value }, DuplicatePolicy::Last)).unwrap() {
-        Added::Stored(changes) => changes,
+        Added::Stored(results) => results.changes,
         Added::Ignored { .. } => Vec::new(),
     }
 }
@@ -233,7 +233,7 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
             let earlier = newest.saturating_sub(random.below(100));
             let value = if random.below(4) == 0 { f64::NAN } else { random.value(3) };
             let changes = match random.below(20) {
-                0 => source.delete(earlier, earlier + random.below(90)).unwrap().changes,
+                0 => source.delete(earlier, earlier + random.below(90)).unwrap().rules.changes,
                 1..5 => add(&mut source, earlier, value),
                 _ => add(&mut source, newest + random.pick(&[1, 2, 9, 70]), value),
             };
@@ -282,15 +282,58 @@ fn each_copy_of_a_series_drops_the_same_expired_samples() {
     }
 }
 
-/// Appends samples until expired ones are dropped, and returns the last timestamp.
-fn add_until_drop(series: &mut Series, key: &[u8], step: u64, mut value: impl FnMut(u64) -> f64) -> u64 {
+/// Appends samples until expired ones are dropped, and returns how many it has appended.
+fn add_until_drop(series: &mut Series, key: &[u8], mut value: impl FnMut() -> f64) -> u64 {
     let (start, count) = (series.newest().unwrap().timestamp, without_retention(series).sample_count());
     let drops = |added: &u64| {
-        let sample = Sample { timestamp: start + step * added, value: value(start + step * added) };
+        let sample = Sample { timestamp: start + added, value: value() };
         series.write_and_trim(key, |it| it.apply(&Edit::Upsert(sample))).unwrap();
         without_retention(series).sample_count() < count + *added as usize
     };
-    start + step * (1..30_000).find(drops).unwrap()
+    (1..=10_240).find(drops).unwrap()
+}
+
+#[test]
+fn with_each_key_a_backlog_is_dropped_soon_and_later_drops_are_rare() {
+    let mut series = series_of((0..40_000).map(|step| (step, 1.0)));
+    series.alter(Settings { retention_ms: 9, ..Settings::default() }).unwrap();
+    for key in 0..50 {
+        let mut series = series.clone();
+        assert!(add_until_drop(&mut series, &[key], || 1.0) < 512);
+        assert!((2048..4096 + 512).contains(&add_until_drop(&mut series, &[key], || 1.0)));
+    }
+}
+
+#[test]
+fn late_samples_do_not_prevent_drops() {
+    for stride in [2, 4, 8] {
+        let mut series = Series::new(Settings { retention_ms: 20, chunk_bytes: 48, ..Settings::default() }).unwrap();
+        (0..40_000).for_each(|step| _ = add(&mut series, step ^ (stride - 1), 1.0));
+        assert!(without_retention(&series).sample_count() < 1000 * stride as usize);
+    }
+}
+
+#[test]
+fn a_rule_tells_if_redis_can_get_another_value() {
+    use Aggregator::{CountAll, CountNan, Max, Sum, TimeWeightedAverage};
+    for (aggregator, differing) in [
+        (Sum, &[12][..]),
+        (CountAll, &[]),
+        (Max, &[]),
+        (CountNan, &[2, 12, 22, 32, 40]),
+        (TimeWeightedAverage, &[2, 12, 22]),
+    ] {
+        let mut series = series_of([]);
+        series.add_rule(b"other", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
+        for (timestamp, value) in [(1, 1.0), (11, f64::NAN), (21, 1.0), (31, 1.0), (41, 1.0)] {
+            add(&mut series, timestamp, value);
+        }
+        for timestamp in [2, 12, 22, 32, 40, 55] {
+            let added = series.clone().add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Block);
+            let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
+            assert_eq!(results.may_differ_in_redis, differing.contains(&timestamp), "{aggregator:?} {timestamp}");
+        }
+    }
 }
 
 #[test]
@@ -299,9 +342,9 @@ fn equal_series_drop_at_different_times_and_not_for_late_samples() {
     series.alter(Settings { retention_ms: 3000, encoding: Encoding::Uncompressed, ..Settings::default() }).unwrap();
     (1500..2999).for_each(|step| _ = add(&mut series, 2 * step + 1, 1.0));
     assert_eq!(without_retention(&series).sample_count(), 4499);
-    let times = BTreeSet::from_iter((0..20).map(|key| add_until_drop(&mut series.clone(), &[key], 1, |_| 1.0)));
+    let times = BTreeSet::from_iter((0..20).map(|key| add_until_drop(&mut series.clone(), &[key], || 1.0)));
     assert!(times.len() > 17, "{times:?}");
-    add_until_drop(&mut series, b"key", 1, |_| 1.0);
+    add_until_drop(&mut series, b"key", || 1.0);
     assert!(without_retention(&series).sample_count() - series.sample_count() <= 2 * 256 + 1);
 }
 
@@ -320,7 +363,7 @@ fn a_series_keeps_two_chunks_of_expired_samples() {
         let mut series = Series::new(Settings { retention_ms: 9, chunk_bytes, ..Settings::default() }).unwrap();
         (0..50_000).for_each(|timestamp| _ = add(&mut series, timestamp, random.value(kind)));
         let mut trimmed = series.clone();
-        add_until_drop(&mut trimmed, b"key", 1, |_| random.value(kind));
+        add_until_drop(&mut trimmed, b"key", || random.value(kind));
         assert!(counts.contains(&without_retention(&trimmed).sample_count()), "{kind} {chunk_bytes}");
         assert!(series.memory_bytes() < 9 * chunk_bytes as usize / 2, "{}", series.memory_bytes());
 
@@ -342,7 +385,8 @@ fn samples_in_the_far_future_can_be_undone_until_they_fill_a_chunk() {
     let mut undone = series.clone();
     assert_eq!(undone.delete(1 << 50, TIMESTAMP_MAX).unwrap().sample_count, 480);
     assert_eq!(all_bits(&undone), expected);
-    add_until_drop(&mut series, b"key", 1, |_| random.value(7));
+    (480..1100).for_each(|step| _ = add(&mut series, (1 << 50) + step, random.value(7)));
+    assert!(series.memory_bytes() < 25_000, "{}", series.memory_bytes());
     assert!(without_retention(&series).sample_count() - series.sample_count() < 520);
 }
 
@@ -398,7 +442,7 @@ fn memory_follows_the_content() {
     let mut counter = series_of((0..50_000).map(|step| (1000 * step, (50 * step + random.below(8)) as f64)));
     assert!((25_000..40_000).contains(&counter.memory_bytes()), "{}", counter.memory_bytes());
     counter.alter(Settings { retention_ms: 1000, ..Settings::default() }).unwrap();
-    add_until_drop(&mut counter, b"key", 1000, |timestamp| (timestamp / 20 + random.below(8)) as f64);
+    (50_000..50_512).for_each(|step| _ = add(&mut counter, 1000 * step, (50 * step + random.below(8)) as f64));
     assert!(counter.memory_bytes() < 6000, "{}", counter.memory_bytes());
 }
 

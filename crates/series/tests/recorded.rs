@@ -132,8 +132,8 @@ impl Keys {
     fn reply_to_add(&mut self, added: Added, timestamp: &str) -> Vec<String> {
         match added {
             Added::Ignored { newest_timestamp } => vec![newest_timestamp.to_string()],
-            Added::Stored(changes) => {
-                self.apply(&changes);
+            Added::Stored(results) => {
+                self.apply(&results.changes);
                 vec![timestamp.to_owned()]
             }
         }
@@ -179,7 +179,7 @@ impl Keys {
             }
             ["DEL", key, from, to] => {
                 let deleted = self.get(key).delete(number(from), number(to))?;
-                self.apply(&deleted.changes);
+                self.apply(&deleted.rules.changes);
                 return Ok(vec![deleted.sample_count.to_string()]);
             }
             _ => return self.read(command),

@@ -2,7 +2,6 @@
 
 use cairn_series::{Aggregator, Error, Rule};
 
-use super::copies::note_other_result;
 use super::links::{self, Links};
 use super::operation::Operation;
 use super::options::parse_span;
@@ -38,13 +37,10 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let (series, mut is_valid) = (find(cx, key)?, valid.destination_test());
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
     let old_newest = series.newest().map(|newest| newest.timestamp);
-    let outcome = Operation::Delete(from, to).run(cx, key)?;
-    if old_newest
-        .is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, (from, to), newest)))
-    {
-        note_other_result(cx);
-    }
-    links::apply_changes(cx, key, outcome.changes, false)?;
+    let mut outcome = Operation::Delete(from, to).run(cx, key)?;
+    outcome.rules.may_differ_in_redis |= old_newest
+        .is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, (from, to), newest)));
+    links::apply_results(cx, key, outcome.rules, false)?;
     Ok(outcome.deleted_count)
 }
 

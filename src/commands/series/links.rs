@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_series::{Aggregator, Buckets, Change, Edit, Sample, Series};
+use cairn_series::{Aggregator, Buckets, Change, Edit, RuleResults, Sample, Series};
 
+use super::copies::note_other_result;
 use super::operation::{LOG_BYTES, Operation};
 use super::options::parse_rule;
 use super::{find, peek};
@@ -51,7 +52,7 @@ impl Links {
             }
         }
         self.source.take_if(|source| !is_source(cx, source, key));
-        self.destinations.retain(|destination| is_destination(cx, key, destination));
+        self.destinations.retain(|destination| find_destination(cx, key, destination).is_some());
         Ok(self)
     }
 
@@ -112,9 +113,12 @@ fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> bool {
     cx.engine().may_link(key, source) && peek(cx, source).is_some_and(|series| series.rule(key).is_some())
 }
 
-/// Returns true if `destination` names `key` as its source. The caller has locked its slot.
-fn is_destination(cx: &mut Cx<'_>, key: &[u8], destination: &[u8]) -> bool {
-    cx.engine().may_link(key, destination) && peek(cx, destination).is_some_and(|series| series.source() == Some(key))
+/// Returns the series of `destination` if it names `key` as its source. The caller has locked its slot.
+fn find_destination<'k>(cx: &'k mut Cx<'_>, key: &[u8], destination: &[u8]) -> Option<&'k Series> {
+    if !cx.engine().may_link(key, destination) {
+        return None;
+    }
+    peek(cx, destination).filter(|series| series.source() == Some(key))
 }
 
 /// Returns the log space that the rules of a series need for one sample.
@@ -122,14 +126,23 @@ pub(super) fn rule_log_bytes(series: &Series) -> usize {
     series.rules().iter().map(|rule| LOG_BYTES + rule.destination().len()).sum()
 }
 
-/// Applies the changes of the rules of `source`. Their destinations are locked.
-pub(super) fn apply_changes(cx: &mut Cx<'_>, source: &[u8], changes: Vec<Change>, sends_events: bool) -> CommandResult {
-    for Change { destination, edit } in changes {
-        if is_destination(cx, source, &destination) {
-            let has_event = sends_events && matches!(edit, Edit::Upsert(_));
-            Operation::Apply(edit).run(cx, &destination)?;
-            note_linked_write(cx, source, &destination);
-            if has_event {
+/// Applies the results of the rules of `source`. Their destinations are locked.
+pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults, is_append: bool) -> CommandResult {
+    if results.may_differ_in_redis {
+        note_other_result(cx);
+    }
+    for Change { destination, edit } in results.changes {
+        if let Some(series) = find_destination(cx, source, &destination) {
+            // As in Redis, IGNORE drops a bucket that closes, with any duplicate policy. It drops no correction.
+            let is_ignored = is_append && matches!(edit, Edit::Upsert(bucket) if series.ignores(bucket));
+            if !is_append && moves_base_of_ignore(series, &edit) {
+                note_other_result(cx);
+            }
+            if !is_ignored {
+                Operation::Apply(edit).run(cx, &destination)?;
+                note_linked_write(cx, source, &destination);
+            }
+            if is_append {
                 cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", &destination);
             }
         } else if cx.engine().may_link(source, &destination) && !cx.keyspace.exists(&destination) {
@@ -138,6 +151,12 @@ pub(super) fn apply_changes(cx: &mut Cx<'_>, source: &[u8], changes: Vec<Change>
         }
     }
     Ok(())
+}
+
+/// Returns true if a correction gives IGNORE a newer sample to compare with. Redis goes on with the earlier one.
+fn moves_base_of_ignore(destination: &Series, correction: &Edit) -> bool {
+    let newest = destination.newest().map(|newest| newest.timestamp);
+    destination.settings().ignore.time_ms > 0 && matches!(correction, Edit::Upsert(it) if Some(it.timestamp) > newest)
 }
 
 /// Prevents a rewind after a write to a slot that the command does not name. A replica also keeps a flag, because a
@@ -222,7 +241,7 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// TS.DELETERULE source destination
 pub fn delete_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (source, destination) = (args[1], args[2]);
-    let is_valid = find(cx, source)?.rule(destination).is_some() && is_destination(cx, source, destination);
+    let is_valid = find(cx, source)?.rule(destination).is_some() && find_destination(cx, source, destination).is_some();
     // A primary with Redis can still have a rule whose destination is gone.
     if !is_valid && !cx.session.has_final_writes() {
         return Err(ReplyError::new("ERR TSDB: compaction rule does not exist"));

@@ -8,7 +8,7 @@
 //! ```
 //! A value is the 8 little-endian bytes of a double.
 
-use cairn_series::{Added, Aggregator, Buckets, Change, DuplicatePolicy, Edit, Error, Sample, Series};
+use cairn_series::{Added, Aggregator, Buckets, DuplicatePolicy, Edit, Error, RuleResults, Sample, Series};
 use smallvec::SmallVec;
 
 use super::MISSING;
@@ -43,7 +43,7 @@ pub(super) struct Outcome {
     /// True if the new sample is newer than all others.
     pub is_appended: bool,
     pub deleted_count: usize,
-    pub changes: Vec<Change>,
+    pub rules: RuleResults,
 }
 
 impl<'a> Operation<'a> {
@@ -105,13 +105,13 @@ impl<'a> Operation<'a> {
             Operation::Add(sample, policy) => {
                 outcome.is_appended = series.newest().is_none_or(|newest| newest.timestamp < sample.timestamp);
                 match series.add(sample, policy)? {
-                    Added::Stored(changes) => outcome.changes = changes,
+                    Added::Stored(results) => outcome.rules = results,
                     Added::Ignored { newest_timestamp } => outcome.ignored = Some(newest_timestamp),
                 }
             }
             Operation::Delete(from, to) => {
                 let deleted = series.delete(from, to)?;
-                (outcome.deleted_count, outcome.changes) = (deleted.sample_count, deleted.changes);
+                (outcome.deleted_count, outcome.rules) = (deleted.sample_count, deleted.rules);
             }
             Operation::Apply(ref edit) => series.apply(edit)?,
             Operation::AddRule(destination, aggregator, buckets) => {

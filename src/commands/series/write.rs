@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
-use super::copies::note_refused_sample;
+use super::copies::{note_other_result, note_refused_sample};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -46,7 +46,7 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
 /// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.
 fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
     let outcome = Operation::Add(sample, policy).run(cx, key)?;
-    links::apply_changes(cx, key, outcome.changes, outcome.is_appended).map(|()| outcome.ignored)
+    links::apply_results(cx, key, outcome.rules, outcome.is_appended).map(|()| outcome.ignored)
 }
 
 fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolicy>, ReplyError> {
@@ -58,8 +58,11 @@ fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolic
 pub fn add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, sample) = (args[1], parse_sample(args[2], args[3], cx.keyspace.wall_ms)?);
     let ignored = match add_within_buckets(cx, args, sample)? {
-        Some(Added::Stored(changes)) => {
-            assert!(changes.is_empty(), "no rule has left its bucket");
+        Some(Added::Stored(results)) => {
+            assert!(results.changes.is_empty(), "no rule has left its bucket");
+            if results.may_differ_in_redis {
+                note_other_result(cx);
+            }
             cx.engine().on_newer_write(Feature::TimeSeries);
             if args[2] == b"*" {
                 cx.keyspace.effect.replace_argument(2, DecimalText::new(sample.timestamp as i64).as_bytes());

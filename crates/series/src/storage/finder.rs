@@ -25,7 +25,7 @@ impl<'a> Finder<'a> {
     }
 
     /// Returns the newest sample before the timestamp whose value passes a test.
-    pub(crate) fn before(&mut self, timestamp: u64, test: impl Fn(f64) -> bool) -> Option<Sample> {
+    pub(crate) fn before(&mut self, timestamp: u64, mut test: impl FnMut(f64) -> bool) -> Option<Sample> {
         (self.samples.shown_chunk_of(0)..=self.samples.chunk_of(timestamp)).rev().find_map(|chunk| {
             let run = self.load(chunk);
             let end = run.timestamps.partition_point(|other| *other < timestamp);
@@ -40,10 +40,15 @@ impl<'a> Finder<'a> {
 
     /// Returns the oldest sample at or after the timestamp whose value is not NaN.
     pub(crate) fn number_from(&mut self, timestamp: u64) -> Option<Sample> {
+        self.at_or_after(timestamp, |value| !value.is_nan())
+    }
+
+    /// Returns the oldest sample at or after the timestamp whose value passes a test.
+    pub(crate) fn at_or_after(&mut self, timestamp: u64, mut test: impl FnMut(f64) -> bool) -> Option<Sample> {
         (self.samples.shown_chunk_of(timestamp)..=self.samples.blocks().len()).find_map(|chunk| {
             let run = self.load(chunk);
             let start = run.timestamps.partition_point(|other| *other < timestamp);
-            run.values[start..].iter().position(|value| !value.is_nan()).map(|offset| run.get(start + offset))
+            run.values[start..].iter().position(|value| test(*value)).map(|offset| run.get(start + offset))
         })
     }
 

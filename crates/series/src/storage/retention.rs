@@ -11,25 +11,43 @@
 //! ```
 //! The result depends only on the key, the samples and the settings, so each replica drops the same samples.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::Samples;
 use crate::{Encoding, Sample, Settings};
 
 const PERIOD_MIN: usize = 256;
 const UNCOMPRESSED_BITS: usize = 8 * size_of::<Sample>();
+/// Redis needs at least two bits for a sample.
+const SAMPLES_PER_BYTE_MAX: usize = 4;
 
 /// Call it after each appended sample. Most calls do nothing, because a drop decodes two chunks.
-/// `hash` decides which calls drop samples. So series that are written together drop at different times.
-pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, hash: u64) {
-    // This is the mean number of samples between two drops. It grows with the work of a drop.
-    let period = (samples.stored_count() / 8).min(settings.chunk_bytes as usize).max(PERIOD_MIN).next_power_of_two();
-    if !hash.is_multiple_of(period as u64) || !samples.has_expired() {
+pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, key: &[u8]) {
+    let (count, chunk_bytes) = (samples.stored_count(), settings.chunk_bytes as usize);
+    // This is the mean number of samples between two attempts. It grows with the work of a drop.
+    let period = (count / 8).min(chunk_bytes).max(PERIOD_MIN).next_power_of_two();
+    // After a gap or with a lower retention, much memory can become free. This does not wait for a long period.
+    let has_backlog = || samples.count_before(samples.floor()) > 2 * SAMPLES_PER_BYTE_MAX * chunk_bytes + period;
+    let is_due = is_turn(key, count, period) || (is_turn(key, count, PERIOD_MIN) && has_backlog());
+    if !is_due || !samples.has_expired() {
         return;
     }
     let oldest_kept = before_chunk(samples, u64::MAX, settings)
         .and_then(|newest| before_chunk(samples, newest.saturating_sub(settings.retention_ms), settings));
-    if let Some(timestamp) = oldest_kept {
-        samples.remove_oldest(samples.count_before(timestamp));
+    // After a small drop, the series would soon have the same count, and so its next turn.
+    if let Some(surplus) = oldest_kept.map(|it| samples.count_before(it)).filter(|surplus| *surplus >= period / 2) {
+        samples.remove_oldest(surplus);
     }
+}
+
+/// Returns true for one count in each period. So among appended samples, two turns are less than two periods apart.
+///
+/// The key decides which count it is, so series that are written together take different turns. The choice changes
+/// with each period, so no regular pattern of late samples skips all turns.
+fn is_turn(key: &[u8], count: usize, period: usize) -> bool {
+    debug_assert!(period.is_power_of_two());
+    let (start, mask) = (count & !(period - 1), period - 1);
+    count == start + (xxh3_64_with_seed(key, start as u64) as usize & mask)
 }
 
 /// Fills a chunk of Redis with the newest samples before `end`. Returns the timestamp of the newest one that is left.
