@@ -93,17 +93,16 @@ pub fn of(value: f64) -> Decimal {
 /// binary digits after the point.
 fn shortest_between(low: u64, middle: u64, high: u64, fraction_bits: u32) -> Decimal {
     let (mut width, mut distance) = (high - low, high - middle);
-    let mut exponent = (high >> fraction_bits).ilog10() as i32;
     // `unit` is the value of the last digit. `rest` is the part of `high` that the digits leave out.
-    let mut unit = 10u64.pow(exponent as u32) << fraction_bits;
-    let (mut digits, mut rest) = (high / unit, high % unit);
+    let (mut unit, mut exponent) = (1 << fraction_bits, 0);
+    let (mut digits, mut rest) = (high >> fraction_bits, high & (unit - 1));
+    // Only one of the next two loops runs. Neither divides by a variable, which is slow.
+    while digits >= 10 && rest + digits % 10 * unit <= width {
+        (digits, rest, unit, exponent) = (digits / 10, rest + digits % 10 * unit, unit * 10, exponent + 1);
+    }
     while rest > width || rest == width && exponent < 0 {
-        if exponent > 0 {
-            unit /= 10;
-        } else {
-            (rest, width, distance) = (rest * 10, width * 10, distance * 10);
-        }
-        (digits, rest, exponent) = (digits * 10 + rest / unit, rest % unit, exponent - 1);
+        (rest, width, distance) = (rest * 10, width * 10, distance * 10);
+        (digits, rest, exponent) = (digits * 10 + (rest >> fraction_bits), rest & (unit - 1), exponent - 1);
     }
     while rest < distance && width - rest >= unit && (rest + unit).abs_diff(distance) < distance - rest {
         (digits, rest) = (digits - 1, rest + unit);
