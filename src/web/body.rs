@@ -1,12 +1,11 @@
 //! Reads the JSON body of a request with a bounded amount of memory.
 
 use http_body_util::BodyExt;
-use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::response::HttpError;
+use super::error::HttpError;
 use super::routes::READ_TIMEOUT;
 
 /// A parsed value needs many times the bytes of its text, and an object needs the most.
@@ -14,8 +13,7 @@ const VALUES_MAX: usize = 10_000;
 const OBJECTS_MAX: usize = 16;
 
 pub(super) async fn read(body: Incoming, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
-    let too_late = |_| HttpError::new(StatusCode::REQUEST_TIMEOUT, "The body has not arrived in time.");
-    timeout(READ_TIMEOUT, copy_frames(body, bytes_max)).await.map_err(too_late)?
+    timeout(READ_TIMEOUT, copy_frames(body, bytes_max)).await.map_err(|_| HttpError::BodyTooLate)?
 }
 
 /// Copies each frame at once. A frame keeps a whole read buffer in memory, even if it has only one byte.
@@ -26,14 +24,14 @@ async fn copy_frames(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Ht
         let frame = frame.map_err(|error| HttpError::bad_request(error.to_string()))?;
         bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
     }
-    Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {bytes_max} bytes.")))
+    Err(HttpError::TooLarge(format!("A body can have {bytes_max} bytes.")))
 }
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Value, HttpError> {
     let (values, objects) = count_values(bytes);
     if values > VALUES_MAX || objects > OBJECTS_MAX {
         let reason = format!("A body can have {VALUES_MAX} values, and {OBJECTS_MAX} objects among them.");
-        return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, reason));
+        return Err(HttpError::TooLarge(reason));
     }
     serde_json::from_slice(bytes).map_err(|error| HttpError::bad_request(format!("The body is not JSON: {error}")))
 }
@@ -65,7 +63,10 @@ mod tests {
         let accepted = json!({ "commands": [["SET", "k", "\"{[,\\".repeat(VALUES_MAX)]] });
         assert_eq!(parse(accepted.to_string().as_bytes()).unwrap(), accepted);
         for refused in [json!(vec![0; VALUES_MAX]), json!(["\\", vec![json!({}); OBJECTS_MAX + 1]])] {
-            assert_eq!(parse(refused.to_string().as_bytes()).unwrap_err().status, StatusCode::PAYLOAD_TOO_LARGE);
+            assert_eq!(
+                parse(refused.to_string().as_bytes()).unwrap_err().status(),
+                hyper::StatusCode::PAYLOAD_TOO_LARGE
+            );
         }
     }
 }

@@ -10,6 +10,7 @@
 
 mod api;
 mod body;
+mod error;
 mod files;
 pub mod headers;
 mod history;

@@ -4,8 +4,6 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::StatusCode;
 
-use crate::tool::error::ToolError;
-
 pub(super) type Response = hyper::Response<Full<Bytes>>;
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -23,31 +21,4 @@ pub(super) fn respond(status: StatusCode, content_type: &'static str, body: impl
         .header("x-content-type-options", "nosniff")
         .body(Full::new(body.into()))
         .expect("the headers are valid")
-}
-
-#[derive(Debug)]
-pub(super) struct HttpError {
-    pub status: StatusCode,
-    pub reason: String,
-}
-
-impl HttpError {
-    pub fn new(status: StatusCode, reason: impl Into<String>) -> HttpError {
-        HttpError { status, reason: reason.into() }
-    }
-
-    pub fn bad_request(reason: impl Into<String>) -> HttpError {
-        HttpError::new(StatusCode::BAD_REQUEST, reason)
-    }
-}
-
-impl From<ToolError> for HttpError {
-    fn from(error: ToolError) -> HttpError {
-        let status = match error.code() {
-            "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
-            "NOPERM" | "DENIED" => StatusCode::FORBIDDEN,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        HttpError { status, reason: error.to_string() }
-    }
 }

@@ -12,7 +12,8 @@ use hyper::{Method, Request, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use super::response::{HttpError, Response, TEXT, respond};
+use super::error::HttpError;
+use super::response::{Response, TEXT, respond};
 use super::visitor::{HttpPeer, Visitor};
 use super::{api, body, files, headers, metrics, probes};
 use crate::base::memory::{self, Gauge};
@@ -50,10 +51,10 @@ impl AsRef<[u8]> for Output {
 
 pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
-    route(peer, &head, body).await.unwrap_or_else(|HttpError { status, reason }| {
-        let mut response = respond(status, TEXT, reason + "\n");
+    route(peer, &head, body).await.unwrap_or_else(|error| {
+        let mut response = respond(error.status(), TEXT, format!("{error}\n"));
         // This header opens a dialog of the browser, but the page has its own.
-        if status == StatusCode::UNAUTHORIZED && !head.headers.contains_key(PAGE_HEADER) {
+        if error.status() == StatusCode::UNAUTHORIZED && !head.headers.contains_key(PAGE_HEADER) {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Cairn\""));
         }
         response
@@ -61,7 +62,7 @@ pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> R
 }
 
 async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Response, HttpError> {
-    let forbidden = |reason| Err(HttpError::new(StatusCode::FORBIDDEN, reason));
+    let forbidden = |reason| Err(HttpError::Forbidden(reason));
     // Browsers always send a host.
     if let Some(host) = head.headers.get(HOST)
         && !matches!(head.uri.path(), "/healthz" | "/readyz")
@@ -69,7 +70,7 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
     {
         return forbidden("Add this host name to the directive metrics-hosts, or use the IP address.");
     }
-    let (path, unknown) = (head.uri.path(), HttpError::new(StatusCode::NOT_FOUND, "There is no such page."));
+    let path = head.uri.path();
     if let Some(name) = path.strip_prefix("/api/") {
         if head.method != Method::POST || !head.headers.contains_key(PAGE_HEADER) {
             return forbidden("Only the page of this server may use this path.");
@@ -77,7 +78,7 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
         let is_large = body.size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX as u64);
         let (handler, bytes_max, permits) = match api::find_data(name) {
             Some(handler) => (handler, DATA_BODY_BYTES_MAX, &DATA_PERMITS),
-            None => (api::find(name).ok_or(unknown)?, BODY_BYTES_MAX, &WORK_PERMITS),
+            None => (api::find(name).ok_or(HttpError::UnknownPage)?, BODY_BYTES_MAX, &WORK_PERMITS),
         };
         let mut large_permit = None;
         if is_large && bytes_max > BODY_BYTES_MAX {
@@ -94,13 +95,13 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
         return Ok(respond(StatusCode::OK, "application/json", output));
     }
     if head.method != Method::GET && head.method != Method::HEAD {
-        return Err(HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET."));
+        return Err(HttpError::WrongMethod);
     }
     Ok(match path {
         "/healthz" => respond(StatusCode::OK, TEXT, "ok\n"),
         "/readyz" => match probes::why_not_ready(peer.engine()) {
             None => respond(StatusCode::OK, TEXT, "ok\n"),
-            Some(reason) => return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
+            Some(reason) => return Err(HttpError::NotReady(reason)),
         },
         "/metrics" => {
             let scrape = |visitor: &mut Visitor| Ok(metrics::scrape(&mut visitor.client, &visitor.engine)?);
@@ -108,7 +109,7 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
             respond(StatusCode::OK, metrics::CONTENT_TYPE, text)
         }
         _ => {
-            let (content_type, content) = files::find(path).ok_or(unknown)?;
+            let (content_type, content) = files::find(path).ok_or(HttpError::UnknownPage)?;
             respond(StatusCode::OK, content_type, content)
         }
     })
@@ -116,7 +117,7 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
 
 async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, HttpError> {
     let permit = timeout(READ_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok);
-    permit.ok_or_else(|| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running."))
+    permit.ok_or(HttpError::Busy)
 }
 
 /// Logs the visitor in, and calls `work` on a thread that may block. The memory of `work` evicts no keys.
@@ -126,9 +127,10 @@ async fn run(
     permits: &'static Semaphore,
     work: impl FnOnce(&mut Visitor) -> Result<String, HttpError> + Send + 'static,
 ) -> Result<Bytes, HttpError> {
-    let invalid = || HttpError::new(StatusCode::UNAUTHORIZED, "Use basic authentication, with UTF-8.");
-    let login =
-        head.headers.get(AUTHORIZATION).map(|header| headers::parse_login(header.as_bytes()).ok_or_else(invalid));
+    let login = head
+        .headers
+        .get(AUTHORIZATION)
+        .map(|header| headers::parse_login(header.as_bytes()).ok_or(HttpError::InvalidLogin));
     let login = login.transpose()?;
     let (permit, is_working) = (acquire(permits).await?, peer.is_working.clone());
     is_working.store(true, Ordering::Relaxed);
@@ -143,9 +145,7 @@ async fn run(
     is_working.store(false, Ordering::Relaxed);
     match outcome {
         Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "Internal error. See the server log.")),
-        Err(_) => {
-            Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, "This takes too long. A move that has begun goes on."))
-        }
+        Ok(Err(_)) => Err(HttpError::Panicked),
+        Err(_) => Err(HttpError::WorkTooLong),
     }
 }

@@ -5,9 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use hyper::StatusCode;
-
-use super::response::HttpError;
+use super::error::HttpError;
 use crate::engine::Engine;
 use crate::engine::clients::Peer;
 use crate::net::listener::{Acceptor, Transport};
@@ -77,7 +75,7 @@ impl HttpPeer {
                 Transport::Tcp => "HTTP is off, because port is 0. If the server has a tls-port, use https://.",
                 Transport::Tls => "HTTPS is off, because tls-port is 0.",
             };
-            return Err(HttpError::new(StatusCode::FORBIDDEN, reason));
+            return Err(HttpError::Forbidden(reason));
         }
         let is_known = login.is_some() || user.is_some() || self.engine().users.default_user().allows_anonymous();
         let user_name = user.as_ref().map_or("default".into(), |user| String::from_utf8_lossy(&user.name).into_owned());
@@ -86,7 +84,7 @@ impl HttpPeer {
         let stream = self.acceptor.connect_for(peer, transport, user).map_err(failed)?;
         let stream = stream.map_err(|text| ToolError::Reply { address: address.clone(), text })?;
         if !is_known {
-            return Err(HttpError::new(StatusCode::UNAUTHORIZED, "NOAUTH Log in with a user and its password."));
+            return Err(HttpError::NoLogin);
         }
         let mut client = Client::in_process(&address, stream).map_err(failed)?;
         if let Some((user, password)) = &login {

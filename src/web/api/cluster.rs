@@ -4,7 +4,6 @@
 //! slots that the user has seen can move, and closing the page ends the work after the running batch.
 
 use clap::ValueEnum;
-use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::{Output, text_field};
@@ -16,7 +15,7 @@ use crate::tool::cluster::rebalance::{self, Measure, TOLERANCE_PERCENT};
 use crate::tool::cluster::transfer::{self, Transfer};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::error::ToolError;
-use crate::web::response::HttpError;
+use crate::web::error::HttpError;
 use crate::web::visitor::Visitor;
 
 /// Number of slots that one request can move. Small batches keep requests short, and show the progress.
@@ -77,6 +76,6 @@ pub(super) fn move_slots(visitor: &mut Visitor, input: &Value) -> Output {
             transfer::run_quietly(&Transfer { source, target, slots }, &visitor.credentials)?;
             Ok(Value::Null)
         }
-        _ => Err(HttpError::new(StatusCode::CONFLICT, "The cluster has changed. Make a new plan.")),
+        _ => Err(HttpError::OutdatedPlan),
     }
 }

@@ -10,7 +10,7 @@ mod overview;
 
 use serde_json::Value;
 
-use super::response::HttpError;
+use super::error::HttpError;
 use super::visitor::Visitor;
 
 type Output = Result<Value, HttpError>;

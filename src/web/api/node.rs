@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 use serde_json::{Value, json};
 
@@ -13,8 +12,8 @@ use crate::base::quoting::quote_if_needed;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
 use crate::tool::error::ToolError;
+use crate::web::error::HttpError;
 use crate::web::replies::item;
-use crate::web::response::HttpError;
 use crate::web::visitor::Visitor;
 
 const SHOWN_BYTES_MAX: usize = 200;
@@ -33,7 +32,7 @@ pub(super) fn on_node(visitor: &mut Visitor, input: &Value, work: fn(&mut Client
     match view::read(&mut visitor.client)?.iter().find(|node| node.id == id) {
         Some(node) if node.has("myself") => work(&mut visitor.client, input),
         Some(node) => work(&mut Client::connect(&node.address, &visitor.credentials)?, input),
-        None => Err(HttpError::new(StatusCode::NOT_FOUND, "The cluster has no such node.")),
+        None => Err(HttpError::UnknownNode),
     }
 }
 

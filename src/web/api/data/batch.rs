@@ -12,7 +12,7 @@ use super::byte_string;
 use super::exchange::Expected;
 use crate::base::key_slot::SlotId;
 use crate::execution::{CommandLookup, keys};
-use crate::web::response::HttpError;
+use crate::web::error::HttpError;
 
 const COMMANDS_MAX: usize = 1000;
 

@@ -1,6 +1,5 @@
 //! Runs the commands of the page on the node that owns their first key, or else on the node that the request names.
 
-use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::batch::{Batch, Words};
@@ -10,7 +9,7 @@ use crate::execution::CommandLookup;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::web::api::{Output, text_field};
-use crate::web::response::HttpError;
+use crate::web::error::HttpError;
 use crate::web::visitor::Visitor;
 
 /// The reply MOVED or ASK.
@@ -31,10 +30,7 @@ pub(in crate::web::api) fn run(visitor: &mut Visitor, input: &Value) -> Output {
         // If the slot has no owner, this server replies with the reason.
         Some(slot) => nodes.iter().find(|node| node.owns(slot.number())),
         None if id.is_empty() => None,
-        None => {
-            let unknown = || HttpError::new(StatusCode::NOT_FOUND, "The cluster has no such node.");
-            Some(nodes.iter().find(|node| node.id == id).ok_or_else(unknown)?)
-        }
+        None => Some(nodes.iter().find(|node| node.id == id).ok_or(HttpError::UnknownNode)?),
     };
     let replies = run_on(visitor, node, db, &batch.commands, batch.expected)?;
     let next = redirect_of(&batch, &replies)

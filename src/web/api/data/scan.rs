@@ -17,7 +17,7 @@ use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::error::ToolError;
 use crate::web::api::{Output, text_field};
-use crate::web::response::HttpError;
+use crate::web::error::HttpError;
 use crate::web::visitor::Visitor;
 
 /// A step ends when the nodes together have found this number of keys.
