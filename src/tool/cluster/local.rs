@@ -319,12 +319,14 @@ fn wait_for_nodes(
         let waited = wait(&what, || Ok(check().is_err() || accepts_commands(&mut node)));
         check().map_err(|reason| format!("{reason}. The nodes keep running: `{down}` stops them"))?;
         waited.map_err(|reason| {
-            format!(
-                "{reason}\n`{tool} check {}` shows why. To begin again without any data, stop the nodes with \
-                 `{down}`, and remove the directory {}.",
-                address(*port),
-                dir.display()
-            )
+            let advice = match other_members(dir, ports).iter().find(|member| !answers(member, dir)) {
+                Some(member) => format!("Start the member {}, which does not answer.", member.address),
+                None => format!(
+                    "To begin again without any data, stop the nodes with `{down}`, and remove the directory {}.",
+                    dir.display()
+                ),
+            };
+            format!("{reason}\n`{tool} check {}` shows why. {advice}", address(*port))
         })?;
     }
     let tls = local_tls::files(dir).map_or(String::new(), |files| {
