@@ -20,12 +20,12 @@ const VERSION_WITH_OPTIONAL_CHECKSUM: u16 = 12;
 pub(super) const FOOTER_BYTES: usize = VERSION_BYTES + CHECKSUM_BYTES;
 
 /// Why a payload is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PayloadError {
     VersionOrChecksum,
     Format,
     /// A type of value that Cairn does not support.
-    UnsupportedType(&'static str),
+    UnsupportedType(String),
 }
 
 /// Memory for decoding payloads. It can be used for many payloads, one after the other.
@@ -135,6 +135,7 @@ mod tests {
         for body in [&b""[..], b"\x00", b"\x00\x03hi", b"\x08", b"\xff", b"\x00\xc3\x02\x03\x00a", b"\x00\x50\x00"] {
             assert_eq!(decoded(&with_footer(body, 10)), Err(PayloadError::Format), "{body:?}");
         }
-        assert_eq!(decoded(&with_footer(b"\x07\x00", 10)), Err(PayloadError::UnsupportedType("module")));
+        let foreign = [&b"\x07\x81"[..], &crate::types::rdb::module_data::id(b"bloomfltr", 1).to_be_bytes()].concat();
+        assert_eq!(decoded(&with_footer(&foreign, 10)), Err(PayloadError::UnsupportedType("bloomfltr".into())));
     }
 }

@@ -34,7 +34,7 @@ pub enum RdbFault {
     },
     /// A type of value that Cairn does not support.
     UnsupportedType {
-        name: &'static str,
+        name: String,
         key: Vec<u8>,
     },
     /// The names of the modules that have data in the file, each with its number of keys.

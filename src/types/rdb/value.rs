@@ -112,9 +112,10 @@ pub(crate) fn read<'a, R: Read>(
     };
     read_format(source, format, buffer).unwrap_or_else(|| {
         let key = key.to_vec();
-        let fault = match type_name(type_byte) {
-            Some(name) => RdbFault::UnsupportedType { name, key },
-            None => RdbFault::UnknownType { type_byte, key },
+        let fault = match (format, type_name(type_byte)) {
+            (RdbFormat::Module(id), _) => RdbFault::UnsupportedType { name: module_data::name(id), key },
+            (_, Some(name)) => RdbFault::UnsupportedType { name: name.into(), key },
+            (_, None) => RdbFault::UnknownType { type_byte, key },
         };
         Err(RdbError { offset, fault })
     })
@@ -264,6 +265,7 @@ mod tests {
             match (type_byte, type_name(type_byte)) {
                 (STRING, _) => assert_eq!(read, Ok(RdbValue::String(b"x"))),
                 (6 | 7, Some(name)) => {
+                    let name = if type_byte == module_data::VALUE { "AAAAAAAAA" } else { name };
                     let error = format!("RDB: value type '{name}' of key \"k\\n\" at offset 7 is not supported yet");
                     assert_eq!(read, Err(error));
                 }
