@@ -7,6 +7,7 @@
 import re
 import sys
 from functools import partial
+from itertools import product
 from math import isclose, isnan
 from random import Random
 
@@ -135,14 +136,32 @@ def compare_corrections_on_replica(primary, replica):
 
 
 def compare_ignored_buckets(primary, replica, random):
-    """IGNORE in a destination drops the same buckets in both servers."""
-    follow(replica, primary)
-    lines = ["FLUSHALL", "TS.CREATE s", "TS.CREATE d IGNORE 30 4", "TS.CREATERULE s d AGGREGATION sum 10"]
-    for line in [*lines, *(f"TS.ADD s {time} {random.randrange(9)}" for time in range(1, 600, 6))]:
+    """IGNORE in a destination drops the same buckets in both servers, also after late samples and after a full sync."""
+
+    def run(line):
         # Redis sends a second reply for a dropped bucket. A script hides it.
         primary.client("EVAL", "redis.call(unpack(ARGV)) return 1", 0, *line.split())
+
+    def write(times):
+        for time, key in product(times, keys):
+            run(f"TS.ADD s{key} {time - random.choice([0, 0, 11, 23])} {random.randrange(9)}")
+            if random.random() < 0.1:
+                run(f"TS.DEL s{key} {time - 80} {time - 70}")
+
+    keys = range(40)
+    run("FLUSHALL")
+    for key in keys:
+        run(f"TS.CREATE s{key} DUPLICATE_POLICY LAST")
+        run(f"TS.CREATE d{key} IGNORE 90 4")
+        run(f"TS.CREATERULE s{key} d{key} AGGREGATION max 10")
+        run(f"TS.ADD s{key} 100 1")
+    write(range(130, 250, 6))
+    follow(replica, primary)
+    write(range(250, 400, 6))
     assert primary.client("WAIT", 1, 10_000) == b"1", replica.log()
-    assert is_same(*(it.client.raw("TS.RANGE", "d", "-", "+") for it in (primary, replica)))
+    for key in keys:
+        expected, found = (it.client.raw("TS.RANGE", f"d{key}", "-", "+") for it in (primary, replica))
+        assert is_same(expected, found), (key, expected, found)
     replica.client("REPLICAOF", "NO", "ONE")
 
 

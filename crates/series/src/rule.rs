@@ -36,7 +36,9 @@ pub struct Change {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Edit {
-    /// Adds the sample, or replaces the value at its timestamp.
+    /// Writes a bucket that closes. As in Redis, IGNORE can drop it with any duplicate policy.
+    Close(Sample),
+    /// Corrects a closed bucket: adds the sample, or replaces the value at its timestamp.
     Upsert(Sample),
     Delete(RangeInclusive<u64>),
 }
@@ -68,7 +70,7 @@ impl Rule {
         if let Some(closed) = self.open.take_if(|open| sample.timestamp >= open.end) {
             if self.accumulator.has_samples {
                 let value = self.accumulator.value(closed.end, Some(sample));
-                results.changes.push(self.change(Edit::Upsert(Sample { timestamp: closed.start, value })));
+                results.changes.push(self.change(Edit::Close(Sample { timestamp: closed.start, value })));
             }
             self.accumulator.start_next_bucket();
         }

@@ -19,6 +19,9 @@ pub struct Series {
     /// Key of the series whose rule writes to this series.
     pub(crate) source: Option<Arc<[u8]>>,
     pub(crate) rules: Vec<Rule>,
+    /// Timestamp of the sample with which IGNORE compares the next one, if this is not the newest sample.
+    /// As in Redis, a correction that adds a newer bucket does not move it.
+    pub(crate) ignore_base: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +45,7 @@ pub struct Deleted {
 impl Series {
     pub fn new(settings: Settings) -> Result<Self, Error> {
         settings.check()?;
-        Ok(Self { settings, samples: Samples::default(), source: None, rules: Vec::new() })
+        Ok(Self { settings, samples: Samples::default(), source: None, rules: Vec::new(), ignore_base: None })
     }
 
     pub fn settings(&self) -> &Settings {
@@ -53,6 +56,7 @@ impl Series {
     pub fn alter(&mut self, settings: Settings) -> Result<(), Error> {
         settings.check()?;
         self.settings = settings;
+        self.set_ignore_base(self.ignore_base);
         self.update_floor();
         Ok(())
     }
@@ -107,27 +111,26 @@ impl Series {
         if sample.timestamp < self.samples.floor() {
             return Err(Error::Expired);
         }
+        if policy == DuplicatePolicy::Last
+            && let Some(base) = self.ignoring_sample(sample)
+        {
+            return Ok(Added::Ignored { newest_timestamp: base.timestamp });
+        }
         let mut results = RuleResults::default();
         match self.newest() {
-            Some(newest) if policy == DuplicatePolicy::Last && self.ignores(sample) => {
-                return Ok(Added::Ignored { newest_timestamp: newest.timestamp });
-            }
             Some(newest) if sample.timestamp <= newest.timestamp => {
                 self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
+                self.set_ignore_base(self.ignore_base.map(|base| base.max(sample.timestamp)));
                 self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut results));
             }
             _ => {
                 self.samples.push(sample);
+                self.ignore_base = None;
                 self.update_floor();
                 self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut results));
             }
         }
         Ok(Added::Stored(results))
-    }
-
-    /// Returns true if a sample is within the limits of IGNORE.
-    pub fn ignores(&self, sample: Sample) -> bool {
-        self.newest().is_some_and(|newest| self.settings.ignore.covers(newest, sample))
     }
 
     /// Returns false if a sample with this timestamp certainly gives no [`crate::Change`].
@@ -189,18 +192,48 @@ impl Series {
         Finder::new(&self.samples).before(timestamp, |_| true).map(|sample| sample.timestamp)
     }
 
-    /// Applies the edit of a rule to its destination. It uses no rule, no IGNORE and no duplicate policy.
+    /// Applies the edit of a rule to its destination. It uses no rule and no duplicate policy.
     /// It also writes expired samples. It fails only if a timestamp is too high.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Error> {
-        match edit {
-            Edit::Upsert(sample) => {
-                check(sample.timestamp <= TIMESTAMP_MAX)?;
-                self.samples.upsert(*sample, |_| Ok(sample.value))?;
-                self.update_floor();
+        let base = self.ignore_base.or(self.newest().map(|newest| newest.timestamp));
+        let (sample, base) = match *edit {
+            Edit::Close(sample) if self.ignoring_sample(sample).is_some() => return Ok(()),
+            Edit::Close(sample) => (sample, base.max(Some(sample.timestamp))),
+            Edit::Upsert(sample) => (sample, base),
+            Edit::Delete(ref span) => {
+                self.remove(span);
+                return Ok(());
             }
-            Edit::Delete(span) => _ = self.remove(span),
-        }
+        };
+        check(sample.timestamp <= TIMESTAMP_MAX)?;
+        self.samples.upsert(sample, |_| Ok(sample.value))?;
+        self.set_ignore_base(base);
+        self.update_floor();
         Ok(())
+    }
+
+    /// Returns the base sample if the new one is within the limits of IGNORE.
+    fn ignoring_sample(&self, new: Sample) -> Option<Sample> {
+        self.base_sample().filter(|base| self.settings.ignore.covers(*base, new))
+    }
+
+    /// Returns the sample with which IGNORE compares the next one. If it was dropped, its value is NaN.
+    pub(crate) fn base_sample(&self) -> Option<Sample> {
+        let Some(timestamp) = self.ignore_base else { return self.newest() };
+        Some(Sample { timestamp, value: self.samples.stored_value(timestamp).unwrap_or(f64::NAN) })
+    }
+
+    fn set_ignore_base(&mut self, timestamp: Option<u64>) {
+        let newest = self.newest().map(|newest| newest.timestamp);
+        self.ignore_base = timestamp.filter(|_| self.settings.ignore.time_ms > 0 && timestamp < newest);
+    }
+
+    /// Completes a series from a stored form.
+    pub(crate) fn with_samples(mut self, samples: Samples) -> Self {
+        self.samples = samples;
+        self.set_ignore_base(self.ignore_base);
+        self.update_floor();
+        self
     }
 
     pub fn source(&self) -> Option<&[u8]> {
@@ -255,12 +288,13 @@ impl Series {
 
     fn remove(&mut self, span: &RangeInclusive<u64>) -> usize {
         let count = self.samples.delete(span);
+        self.set_ignore_base(self.ignore_base.filter(|base| !span.contains(base)));
         self.update_floor();
         count
     }
 
     /// Lets the samples expire that are older than the retention, and shows the others.
-    pub(crate) fn update_floor(&mut self) {
+    fn update_floor(&mut self) {
         let newest = self.newest().filter(|_| self.settings.retention_ms > 0);
         self.samples.set_floor(newest.map_or(0, |newest| newest.timestamp.saturating_sub(self.settings.retention_ms)));
     }

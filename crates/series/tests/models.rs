@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_series::{
     Added, Aggregation, Aggregator, BUCKETS_MAX, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction,
-    DuplicatePolicy, Edit, Encoding, Error, Filter, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series, Settings,
-    TIMESTAMP_MAX,
+    DuplicatePolicy, Edit, Encoding, Error, Filter, Ignore, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series,
+    Settings, TIMESTAMP_MAX,
 };
 use support::{Stored, bits_of, fields_of, load, parts_of, rebuild};
 
@@ -301,6 +301,23 @@ fn with_each_key_a_backlog_is_dropped_soon_and_later_drops_are_rare() {
         let mut series = series.clone();
         assert!(add_until_drop(&mut series, &[key], || 1.0) < 512);
         assert!((2048..4096 + 512).contains(&add_until_drop(&mut series, &[key], || 1.0)));
+    }
+}
+
+#[test]
+fn in_each_copy_ignore_compares_with_the_last_bucket_that_has_closed() {
+    let ignore = Ignore { time_ms: 25, value: 3.0 };
+    let mut series = Series::new(Settings { ignore, ..Settings::default() }).unwrap();
+    series.apply(&Edit::Close(Sample { timestamp: 100, value: 4.0 })).unwrap();
+    series.apply(&Edit::Upsert(Sample { timestamp: 130, value: 6.0 })).unwrap();
+    let direct = series.clone().add(Sample { timestamp: 135, value: 6.0 }, DuplicatePolicy::Last);
+    assert!(matches!(direct, Ok(Added::Stored(_))));
+    let from_rdb = load(&fields_of(&series, b"key"), RDB_VERSION).unwrap();
+    for mut copy in [from_rdb, rebuild(&series.head(), &parts_of(&series)).unwrap(), series] {
+        for timestamp in [140, 150] {
+            copy.apply(&Edit::Close(Sample { timestamp, value: 8.0 })).unwrap();
+            assert_eq!(copy.newest().unwrap().timestamp, 140);
+        }
     }
 }
 

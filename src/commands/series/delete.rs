@@ -40,7 +40,7 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let mut outcome = Operation::Delete(from, to).run(cx, key)?;
     outcome.rules.may_differ_in_redis |= old_newest
         .is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, (from, to), newest)));
-    links::apply_results(cx, key, outcome.rules, false)?;
+    links::apply_results(cx, key, outcome.rules)?;
     Ok(outcome.deleted_count)
 }
 

@@ -52,7 +52,7 @@ impl Links {
             }
         }
         self.source.take_if(|source| !is_source(cx, source, key));
-        self.destinations.retain(|destination| find_destination(cx, key, destination).is_some());
+        self.destinations.retain(|destination| is_destination(cx, key, destination));
         Ok(self)
     }
 
@@ -113,12 +113,9 @@ fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> bool {
     cx.engine().may_link(key, source) && peek(cx, source).is_some_and(|series| series.rule(key).is_some())
 }
 
-/// Returns the series of `destination` if it names `key` as its source. The caller has locked its slot.
-fn find_destination<'k>(cx: &'k mut Cx<'_>, key: &[u8], destination: &[u8]) -> Option<&'k Series> {
-    if !cx.engine().may_link(key, destination) {
-        return None;
-    }
-    peek(cx, destination).filter(|series| series.source() == Some(key))
+/// Returns true if `destination` names `key` as its source. The caller has locked its slot.
+fn is_destination(cx: &mut Cx<'_>, key: &[u8], destination: &[u8]) -> bool {
+    cx.engine().may_link(key, destination) && peek(cx, destination).is_some_and(|series| series.source() == Some(key))
 }
 
 /// Returns the log space that the rules of a series need for one sample.
@@ -127,22 +124,16 @@ pub(super) fn rule_log_bytes(series: &Series) -> usize {
 }
 
 /// Applies the results of the rules of `source`. Their destinations are locked.
-pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults, is_append: bool) -> CommandResult {
+pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults) -> CommandResult {
     if results.may_differ_in_redis {
         note_other_result(cx);
     }
     for Change { destination, edit } in results.changes {
-        if let Some(series) = find_destination(cx, source, &destination) {
-            // As in Redis, IGNORE drops a bucket that closes, with any duplicate policy. It drops no correction.
-            let is_ignored = is_append && matches!(edit, Edit::Upsert(bucket) if series.ignores(bucket));
-            if !is_append && moves_base_of_ignore(series, &edit) {
-                note_other_result(cx);
-            }
-            if !is_ignored {
-                Operation::Apply(edit).run(cx, &destination)?;
-                note_linked_write(cx, source, &destination);
-            }
-            if is_append {
+        if is_destination(cx, source, &destination) {
+            let has_event = matches!(edit, Edit::Close(_));
+            Operation::Apply(edit).run(cx, &destination)?;
+            note_linked_write(cx, source, &destination);
+            if has_event {
                 cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", &destination);
             }
         } else if cx.engine().may_link(source, &destination) && !cx.keyspace.exists(&destination) {
@@ -151,12 +142,6 @@ pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults
         }
     }
     Ok(())
-}
-
-/// Returns true if a correction gives IGNORE a newer sample to compare with. Redis goes on with the earlier one.
-fn moves_base_of_ignore(destination: &Series, correction: &Edit) -> bool {
-    let newest = destination.newest().map(|newest| newest.timestamp);
-    destination.settings().ignore.time_ms > 0 && matches!(correction, Edit::Upsert(it) if Some(it.timestamp) > newest)
 }
 
 /// Prevents a rewind after a write to a slot that the command does not name. A replica also keeps a flag, because a
@@ -241,7 +226,7 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// TS.DELETERULE source destination
 pub fn delete_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (source, destination) = (args[1], args[2]);
-    let is_valid = find(cx, source)?.rule(destination).is_some() && find_destination(cx, source, destination).is_some();
+    let is_valid = find(cx, source)?.rule(destination).is_some() && is_destination(cx, source, destination);
     // A primary with Redis can still have a rule whose destination is gone.
     if !is_valid && !cx.session.has_final_writes() {
         return Err(ReplyError::new("ERR TSDB: compaction rule does not exist"));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! TS._EDIT key ADD timestamp value policy | DELETE from to        in a source; the results of its rules are dropped
-//!              UPSERT timestamp value | REMOVE from to            in a destination
+//!              CLOSE timestamp value | UPSERT timestamp value | REMOVE from to        in a destination
 //!              RULE destination aggregator duration alignment | UNRULE destination | RENAME destination new
 //!              SOURCE [key]
 //! ```
@@ -40,8 +40,6 @@ pub(super) enum Operation<'a> {
 pub(super) struct Outcome {
     /// The timestamp of the newest sample, if IGNORE has dropped the new one.
     pub ignored: Option<u64>,
-    /// True if the new sample is newer than all others.
-    pub is_appended: bool,
     pub deleted_count: usize,
     pub rules: RuleResults,
 }
@@ -57,6 +55,7 @@ impl<'a> Operation<'a> {
                 Operation::Add(sample(timestamp, value)?, DuplicatePolicy::from_name(policy)?)
             }
             [b"DELETE", from, to] => Operation::Delete(parse_u64(from)?, parse_u64(to)?),
+            [b"CLOSE", timestamp, value] => Operation::Apply(Edit::Close(sample(timestamp, value)?)),
             [b"UPSERT", timestamp, value] => Operation::Apply(Edit::Upsert(sample(timestamp, value)?)),
             [b"REMOVE", from, to] => {
                 let (from, to) = span(from, to).filter(|(from, to)| from <= to)?;
@@ -82,6 +81,9 @@ impl<'a> Operation<'a> {
                 visit(&[b"ADD", text(*timestamp).as_bytes(), &value.to_le_bytes(), policy.name().as_bytes()])
             }
             Operation::Delete(from, to) => visit(&[b"DELETE", text(*from).as_bytes(), text(*to).as_bytes()]),
+            Operation::Apply(Edit::Close(Sample { timestamp, value })) => {
+                visit(&[b"CLOSE", text(*timestamp).as_bytes(), &value.to_le_bytes()])
+            }
             Operation::Apply(Edit::Upsert(Sample { timestamp, value })) => {
                 visit(&[b"UPSERT", text(*timestamp).as_bytes(), &value.to_le_bytes()])
             }
@@ -102,13 +104,10 @@ impl<'a> Operation<'a> {
     fn apply(&self, series: &mut Series) -> Result<Outcome, Error> {
         let mut outcome = Outcome::default();
         match *self {
-            Operation::Add(sample, policy) => {
-                outcome.is_appended = series.newest().is_none_or(|newest| newest.timestamp < sample.timestamp);
-                match series.add(sample, policy)? {
-                    Added::Stored(results) => outcome.rules = results,
-                    Added::Ignored { newest_timestamp } => outcome.ignored = Some(newest_timestamp),
-                }
-            }
+            Operation::Add(sample, policy) => match series.add(sample, policy)? {
+                Added::Stored(results) => outcome.rules = results,
+                Added::Ignored { newest_timestamp } => outcome.ignored = Some(newest_timestamp),
+            },
             Operation::Delete(from, to) => {
                 let deleted = series.delete(from, to)?;
                 (outcome.deleted_count, outcome.rules) = (deleted.sample_count, deleted.rules);

@@ -46,7 +46,7 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
 /// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.
 fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
     let outcome = Operation::Add(sample, policy).run(cx, key)?;
-    links::apply_results(cx, key, outcome.rules, outcome.is_appended).map(|()| outcome.ignored)
+    links::apply_results(cx, key, outcome.rules).map(|()| outcome.ignored)
 }
 
 fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolicy>, ReplyError> {

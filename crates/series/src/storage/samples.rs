@@ -71,6 +71,12 @@ impl Samples {
         self.sealed_count + self.tail.len()
     }
 
+    /// Returns the value at a timestamp, expired or not. Decodes at most one block.
+    pub(crate) fn stored_value(&self, timestamp: u64) -> Option<f64> {
+        let run = self.stored_run(self.chunk_of(timestamp));
+        run.timestamps.binary_search(&timestamp).ok().map(|index| run.values[index])
+    }
+
     /// Returns the number of samples before a timestamp, expired or not. Decodes at most one block.
     pub(super) fn count_before(&self, timestamp: u64) -> usize {
         let chunk = self.chunk_of(timestamp);

@@ -40,16 +40,14 @@ impl Series {
     pub fn from_head(head: &[u8]) -> Result<Self, Error> {
         let mut head = Head { rest: head };
         check(take(&mut head.rest)? == [VERSION])?;
-        let (mut series, mut loader) = (read_description(&mut head, DESCRIPTION_VERSION)?, Loader::default());
+        let (series, mut loader) = (read_description(&mut head, DESCRIPTION_VERSION)?, Loader::default());
         let count = head.integer()?;
         check(count <= TAIL_MAX as u64)?;
         for _ in 0..count {
             loader.push(Sample { timestamp: head.integer()?, value: head.double()? })?;
         }
         check(head.rest.is_empty())?;
-        series.samples = loader.finish();
-        series.update_floor();
-        Ok(series)
+        Ok(series.with_samples(loader.finish()))
     }
 
     /// Returns the part at a position, and the position of the next part. Returns `None` at the end.

@@ -7,6 +7,7 @@
 //!              number of labels, their names and values, number of rules, rules
 //! plain chunk  first timestamp, number of samples, size in bytes, 8 + 8 little-endian bytes for each sample
 //! ```
+//! In a destination with IGNORE, the "newest" sample is the one with which IGNORE compares the next bucket.
 
 use std::ops::ControlFlow;
 
@@ -108,16 +109,14 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let (mut series, mut loader) = (read_description(source, version)?, Loader::default());
+        let (series, mut loader) = (read_description(source, version)?, Loader::default());
         for _ in 0..source.integer()? {
             match series.settings.encoding {
                 Encoding::Compressed => gorilla::read(source, &mut loader)?,
                 Encoding::Uncompressed => read_plain(source, &mut loader)?,
             }
         }
-        series.samples = loader.finish();
-        series.update_floor();
-        Ok(series)
+        Ok(series.with_samples(loader.finish()))
     }
 }
 
@@ -127,7 +126,7 @@ pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'
         Encoding::Compressed => COMPRESSED,
         Encoding::Uncompressed => UNCOMPRESSED,
     };
-    let newest = series.newest().unwrap_or(Sample { timestamp: 0, value: 0.0 });
+    let newest = series.base_sample().unwrap_or(Sample { timestamp: 0, value: 0.0 });
     let policy = settings.duplicate_policy.map_or(0, |policy| code_of(policy, &DuplicatePolicy::ALL));
     let (source_key, rules) = (series.source(), series.rules());
     write_integers([settings.retention_ms, settings.chunk_bytes.into(), encoding, newest.timestamp], out);
@@ -166,6 +165,7 @@ pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<
         ignore,
         labels: Labels::unchecked(labels.iter().map(|(name, value)| (&name[..], &value[..]))),
     })?;
+    series.ignore_base = Some(newest_timestamp);
     series.set_source(source_key.as_deref());
     for _ in 0..source.integer()? {
         series.rules.push(rules::read(source, version, (sample_count > 0).then_some(newest_timestamp))?);
