@@ -166,7 +166,7 @@ impl BatchRunner<'_> {
             "MISCONF" => self.may_wait_for_space(session),
             "BUSY" => session.relay_buffer.is_some() || session.slot_import.is_some(),
             "LOADING" => self.may_wait_for_load(session),
-            "READONLY" => self.engine.is_becoming_primary(),
+            "READONLY" | "MASTERDOWN" => self.engine.is_becoming_primary(),
             "CLUSTERDOWN" if !session.waits_for_locks && redirect::is_down(error) => {
                 self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true)
             }

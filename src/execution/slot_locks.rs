@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::context::Cx;
-use super::delays::{Access, HANDOVER};
+use super::delays::{Access, HANDOVER, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
 use super::queue;
 use super::registry::Command;
@@ -178,13 +178,20 @@ impl<'e> BatchRunner<'e> {
         if let Some(import) = &cx.session.slot_import {
             return import_checks::check_command(cx, import).map_err(NotRun::Rejected);
         }
-        let is_down = self.engine.persistence.restrictions() & restriction::CLUSTER_DOWN != 0;
+        let is_restricted =
+            self.engine.persistence.restrictions() & (restriction::CLUSTER_DOWN | restriction::IS_REPLICA) != 0;
         let has_keys = !cx.command.spec.keys.is_empty() || cx.command.has(RUNS_QUEUE);
-        let has_state = !is_down && !self.engine.cluster.is_topology_new();
-        if !has_keys || cx.session.must_obey() || has_state && cx.keyspace.slots.has_one_owned_slot() {
+        let has_state = !is_restricted && !self.engine.cluster.is_topology_new();
+        if cx.session.must_obey() || has_state && (!has_keys || cx.keyspace.slots.has_one_owned_slot()) {
             return Ok(());
         }
-        self.check_redirect(cx, args)
+        if has_keys {
+            self.check_redirect(cx, args)?;
+        }
+        // The slots are here before the role. Until then, a write in a script would fail, and a write to a writable
+        // replica would not be replicated.
+        let needs_role = has_keys || cx.command.has(WRITE);
+        if needs_role && self.engine.is_becoming_primary() { Err(NotRun::Delayed(SLOTS_BUSY)) } else { Ok(()) }
     }
 
     #[cold]

@@ -364,6 +364,16 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
 }
 
 #[test]
+fn a_script_waits_until_a_promoted_replica_has_its_new_role() {
+    let nodes = start_cluster("cc", 1);
+    check(&mut nodes[0].server.client(), "SET bar 1\nWAIT 1 0 => :1");
+    let mut successor = nodes[1].server.client();
+    // The role cannot change within a batch of requests.
+    successor.send(b"CLUSTER FAILOVER TAKEOVER\r\nEVAL \"return redis.call('INCR', KEYS[1])\" 1 bar\r\n");
+    assert_eq!([successor.reply(), successor.reply()], [Reply::ok(), Reply::Integer(2)]);
+}
+
+#[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn a_replica_replaces_a_successor_to_which_it_was_never_linked() {
     // The nodes 3 and 6 are the replicas of node 0.
