@@ -120,6 +120,24 @@ fn up_and_down_name_the_members_outside_their_directory() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn up_and_add_recognise_a_node_that_was_removed_while_it_was_down() {
+    let cluster = new_cluster(2);
+    assert!(cluster.up(&["--primaries", "1"]).status.success());
+    let id = cluster.client(1).run("CLUSTER MYID").text().to_owned();
+    assert_eq!(cluster.client(1).try_command(&["SHUTDOWN", "NOW"]), None);
+    wait_until("the node has ended", || Client::connect(("127.0.0.1", cluster.port + 1)).is_err());
+    assert_eq!(cluster.client(0).run(&format!("CLUSTER FORGET {id}")), Reply::ok());
+    let printed = text(&cluster.up(&[]));
+    assert!(printed.contains("CLUSTER RESET HARD") && printed.contains("is running: 1 node"), "{printed}");
+    let add = || text(&run(&["add", &format!("127.0.0.1:{}", cluster.port + 1), &cluster.address()]));
+    assert!(add().contains("CLUSTER RESET HARD"));
+    assert_eq!(cluster.client(1).run("CLUSTER RESET HARD"), Reply::ok());
+    assert!(add().contains("is part of the cluster"));
+    assert!(add().contains("Name the new node first"));
+}
+
+#[test]
 fn status_asks_only_for_the_password_if_it_is_missing() {
     let server = Server::start_with(&["--requirepass", "secret"]);
     let refused = text(&run(&["status", &format!("127.0.0.1:{}", server.port())]));

@@ -309,8 +309,13 @@ fn wait_for_nodes(
     let (mut members, mut page) = (Vec::new(), None);
     for port in ports {
         let mut node = Client::connect(&address(*port), &local_tls::credentials(dir))?;
-        if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
+        let nodes = view::read(&mut node)?;
+        if matches!(&nodes[..], [alone] if alone.slot_count() == 0) {
             println!("The node on port {port} is not part of the cluster. `{tool} add` adds it.");
+            continue;
+        }
+        if view::is_forgotten(&nodes, &local_tls::credentials(dir)) {
+            println!("The node on port {port} {}.", view::FORGOTTEN_ADVICE);
             continue;
         }
         members.push(*port);

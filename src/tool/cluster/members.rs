@@ -70,7 +70,7 @@ pub fn add(
         // The command runs again after an interrupt.
         return rebalance_when_ready(node, &mut new);
     }
-    let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
+    let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node, &node.credentials)?;
     let whole_id =
         replica_of.map(|id| view::find_by_id(&members, id)).transpose()?.flatten().map(|found| found.id.clone());
     let replica_of = whole_id.as_deref().or(replica_of);
@@ -143,10 +143,14 @@ fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolSt
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,
 /// and the losing side would delete its keys.
-fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, ToolError> {
+fn check_new_node(client: &mut Client, name: &str, credentials: &Credentials) -> Result<NodeView, ToolError> {
     let report = NodeReport::read(client)?;
     let [myself] = &report.view[..] else {
-        return Err(format!("{name} is already part of a cluster with {} nodes", report.view.len()).into());
+        if view::is_forgotten(&report.view, credentials) {
+            return Err(format!("{name} {}", view::FORGOTTEN_ADVICE).into());
+        }
+        let count = report.view.len();
+        return Err(format!("{name} is already part of a cluster with {count} nodes. Name the new node first").into());
     };
     match (myself.slot_count(), report.key_count()) {
         (0, 0) => Ok(myself.clone()),

@@ -10,6 +10,9 @@ use crate::tool::error::ToolError;
 use crate::types::features::Feature;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// It follows the name of a node.
+pub(super) const FORGOTTEN_ADVICE: &str = "is unknown to the other nodes. CLUSTER MEET joins it again with its data. \
+    If you have removed it and do not need its keys, send CLUSTER RESET HARD to it before you add it";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
@@ -132,6 +135,18 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, ToolError> {
 pub fn read_if_cluster(client: &mut Client) -> Result<Option<Vec<NodeView>>, ToolError> {
     let is_cluster = Client::field(&client.text(&["INFO", "cluster"])?, "cluster_enabled") == "1";
     is_cluster.then(|| read(client)).transpose()
+}
+
+/// Takes the view of a node. Returns true if some other owners of slots answer, and none of them knows this node.
+pub(super) fn is_forgotten(view: &[NodeView], credentials: &Credentials) -> bool {
+    let Some(myself) = view.iter().find(|node| node.has("myself")) else { return false };
+    let knows_node = |other: &NodeView| {
+        let nodes = read(&mut Client::connect_within(&other.address, credentials, REPORT_TIMEOUT).ok()?).ok()?;
+        let is_owner = nodes.iter().any(|node| node.has("myself") && node.id == other.id && node.slot_count() > 0);
+        is_owner.then(|| nodes.iter().any(|node| node.id == myself.id || node.has("handshake")))
+    };
+    let mut answers = view.iter().filter(|node| node.id != myself.id).filter_map(knows_node).peekable();
+    answers.peek().is_some() && answers.all(|is_known| !is_known)
 }
 
 pub fn is_cluster_up(client: &mut Client) -> Result<bool, ToolError> {
