@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{ALLOW, AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -56,6 +56,9 @@ pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> R
         // This header opens a dialog of the browser, but the page has its own.
         if error.status() == StatusCode::UNAUTHORIZED && !head.headers.contains_key(PAGE_HEADER) {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Cairn\""));
+        }
+        if matches!(error, HttpError::WrongMethod) {
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         }
         response
     })
