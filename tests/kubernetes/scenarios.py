@@ -5,6 +5,7 @@ import re
 import shlex
 import socket
 from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from control_plane import CommandError, run, wait_until
@@ -207,6 +208,29 @@ def refuse_scale_in(release):
     assert_fails("pre-upgrade hooks failed", release.upgrade, {"cluster.shards": 3, "cluster.timeoutSeconds": 3})
     for name in kept:
         assert release.ask(name, "CONFIG", "SET", "maxmemory", limit) == "OK"
+
+
+def cleanup(kubelet):
+    """`--cleanup-on-fail` deletes a new shard that has keys. The remedy of the manual must bring them back."""
+    release = Release(kubelet, "cleanup")
+    with release.step("install", 3, 1):
+        release.install(release.make_secrets(has_tls=False) | FAST | {"cluster.enabled": True})
+    upgrade = ("upgrade", "cairn", CHART, *"--reuse-values --wait --wait-for-jobs --set cluster.shards=4".split())
+    with release.step("a failed scale-out is cleaned up and repeated", 4, 1), ThreadPoolExecutor() as threads:
+        # Helm waits for its own Job, while another Job moves the slots.
+        kubelet.is_delayed = lambda manifest: manifest["metadata"]["name"].startswith("cairn-create-")
+        failing = threads.submit(release.helm, *upgrade, "--cleanup-on-fail")
+        wait_until("the layout is new", lambda: "cairn-3-0" in release.kubectl("get", "cronjob", "-o", "json"))
+        release.kubectl("create", "job", "join", "--from=cronjob/cairn-join")
+        release.kubectl("wait", "--for=condition=Complete", "--timeout=120s", "job/join")
+        assert release.ask("cairn-3-0", "DBSIZE") > 0
+        [job] = (name for name in release.kubectl("get", "jobs", "-o", "name").split() if "cairn-create-" in name)
+        release.kubectl("patch", job, "-p", '{"spec": {"activeDeadlineSeconds": 1}}')
+        assert_fails("UPGRADE FAILED", failing.result)
+        wait_until("the new shard is gone", lambda: len(release.servers()) == 6)
+        kubelet.is_delayed = lambda _: False
+        release.helm(*upgrade, "--no-hooks")
+    release.uninstall()
 
 
 def tls(kubelet):
