@@ -146,7 +146,8 @@ def compare_ignored_buckets(primary, replica, random):
         for time, key in product(times, keys):
             run(f"TS.ADD s{key} {time - random.choice([0, 0, 11, 23])} {random.randrange(9)}")
             if random.random() < 0.1:
-                run(f"TS.DEL s{key} {time - 80} {time - 70}")
+                run(f"TS.ADD s{key} {time} 1")
+                run(f"TS.DEL s{key} {time - random.randrange(12, 40)} {time - random.randrange(1, 12)}")
 
     keys = range(40)
     run("FLUSHALL")

@@ -100,6 +100,7 @@ impl Rule {
         // If no sample is left, the buckets before the span stay. Their samples have expired.
         let open = samples.last().map_or(first, |newest| self.buckets.index_of(newest.timestamp));
 
+        let first_change = results.changes.len();
         // Only the two outer buckets can still have samples.
         if first < open {
             self.recompute(&self.buckets.get(first), samples, results);
@@ -117,6 +118,8 @@ impl Rule {
             self.delete_buckets(first.max(open + 1)..old_open, results);
             self.reopen(samples, results);
         }
+        // As in Redis, the deletes come last. The order decides with which sample IGNORE compares.
+        results.changes[first_change..].sort_by_key(|change| matches!(change.edit, Edit::Delete(_)));
     }
 
     fn change(&self, edit: Edit) -> Change {

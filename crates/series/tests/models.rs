@@ -322,6 +322,28 @@ fn in_each_copy_ignore_compares_with_the_last_bucket_that_has_closed() {
 }
 
 #[test]
+fn samples_that_redis_has_twice_or_out_of_order_are_sorted() {
+    let mut random = Random::new();
+    let empty = Series::new(Settings { encoding: Encoding::Uncompressed, ..Settings::default() }).unwrap();
+    let load_samples = |samples: &[(u64, u64)]| {
+        let mut fields = fields_of(&empty, b"key");
+        let bytes = Vec::from_iter(samples.iter().flat_map(|it| [it.0, it.1]).flat_map(u64::to_le_bytes));
+        fields.truncate(fields.len() - 3);
+        fields.extend([
+            Stored::Integer(samples.len() as u64),
+            Stored::Integer(bytes.len() as u64),
+            Stored::Text(bytes),
+        ]);
+        load(&fields, RDB_VERSION)
+    };
+    for count in [3, 40, 9000] {
+        let samples = Vec::from_iter((0..count).map(|step| (step + random.below(5), step)));
+        assert_eq!(all_bits(&load_samples(&samples).unwrap()), Vec::from_iter(BTreeMap::from_iter(samples)));
+    }
+    assert!(load_samples(&Vec::from_iter((0..100_002).rev().map(|step| (step, 0)))).is_err());
+}
+
+#[test]
 fn late_samples_do_not_prevent_drops() {
     for stride in [2, 4, 8] {
         let mut series = Series::new(Settings { retention_ms: 20, chunk_bytes: 48, ..Settings::default() }).unwrap();

@@ -103,12 +103,10 @@ pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let settings = parse_settings(args, &args[2..], old.clone().unwrap_or_default())?;
     let settings = Settings { encoding: old?.encoding, ..settings };
     if args.len() > 2 {
-        // Without IGNORE, a destination has not noted with which sample Redis would compare.
+        // Without IGNORE, a present or former destination has not noted with which sample Redis would compare.
         let series = find(cx, args[1])?;
-        let begins_to_ignore = series.source().is_some()
-            && series.newest().is_some()
-            && series.settings().ignore.time_ms == 0
-            && settings.ignore.time_ms > 0;
+        let begins_to_ignore =
+            series.newest().is_some() && series.settings().ignore.time_ms == 0 && settings.ignore.time_ms > 0;
         let outcome = watch_expired_samples(cx, args[1], None, |cx| {
             cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| (1, series::alter(entry, settings)))
         });

@@ -4,7 +4,7 @@
 //! - The tail has the newest sample. It is empty only if there are no samples.
 //! - Samples before the *floor* have expired. Reads do not show them, but they stay until `retention.rs` drops them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::block::BLOCK_MAX;
@@ -13,6 +13,8 @@ use crate::{Direction, Error, Sample, TIMESTAMP_MAX, check};
 
 /// Limit for the number of samples in the tail.
 pub(crate) const TAIL_MAX: usize = 32;
+/// Limit for the number of samples that a stored form has out of order.
+const MISPLACED_MAX: usize = 100_000;
 
 /// A block or the tail. Its numbers include expired samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -346,21 +348,48 @@ pub(crate) struct Loader {
     samples: Samples,
     /// Samples that are not sealed yet. They include the newest sample.
     pending: Run,
+    /// After a direct write to a destination, Redis can have samples twice or out of order. The last value counts.
+    misplaced: BTreeMap<u64, f64>,
 }
 
 impl Loader {
-    /// Fails if the timestamp is too high, or not higher than the previous timestamp.
     pub(crate) fn push(&mut self, sample: Sample) -> Result<(), Error> {
-        let is_newest = self.pending.timestamps.last().is_none_or(|last| *last < sample.timestamp);
-        check(is_newest && sample.timestamp <= TIMESTAMP_MAX)?;
+        check(sample.timestamp <= TIMESTAMP_MAX)?;
+        if self.pending.timestamps.last().is_none_or(|last| *last < sample.timestamp) {
+            self.append(sample);
+        } else {
+            self.misplaced.insert(sample.timestamp, sample.value);
+        }
+        check(self.misplaced.len() <= MISPLACED_MAX)
+    }
+
+    fn append(&mut self, sample: Sample) {
         if self.pending.len() == BLOCK_MAX {
             self.seal_pending();
         }
         self.pending.push(sample);
-        Ok(())
     }
 
     pub(crate) fn finish(mut self) -> Samples {
+        let mut misplaced = std::mem::take(&mut self.misplaced).into_iter().peekable();
+        let (ordered, mut merged) = (self.into_ordered(), Self::default());
+        if misplaced.peek().is_none() {
+            return ordered;
+        }
+        for chunk in 0..=ordered.blocks.len() {
+            for sample in ordered.stored_run(chunk).iter() {
+                while let Some((timestamp, value)) = misplaced.next_if(|(other, _)| *other < sample.timestamp) {
+                    merged.append(Sample { timestamp, value });
+                }
+                let duplicate = misplaced.next_if(|(other, _)| *other == sample.timestamp);
+                merged.append(duplicate.map_or(sample, |(timestamp, value)| Sample { timestamp, value }));
+            }
+        }
+        assert!(misplaced.peek().is_none(), "no misplaced sample is the newest");
+        merged.into_ordered()
+    }
+
+    fn into_ordered(mut self) -> Samples {
         if self.pending.len() <= TAIL_MAX {
             self.pending.iter().for_each(|sample| self.samples.push(sample));
         } else {
