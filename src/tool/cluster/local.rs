@@ -319,6 +319,10 @@ fn wait_for_nodes(
             continue;
         }
         members.push(*port);
+    }
+    // The wait comes second, because it can fail for lack of a node that was just named.
+    for port in &members {
+        let mut node = Client::connect(&address(*port), &local_tls::credentials(dir))?;
         page = page.or_else(|| page_url(&mut node, dir));
         let what = format!("waiting for the node on port {port}");
         let waited = wait(&what, || Ok(check().is_err() || accepts_commands(&mut node)));
@@ -326,6 +330,7 @@ fn wait_for_nodes(
         waited.map_err(|reason| {
             let advice = match other_members(dir, ports).iter().find(|member| !answers(member, dir)) {
                 Some(member) => format!("Start the member {}, which does not answer.", member.address),
+                None if members.len() < ports.len() => "A node that is named above may be missing.".into(),
                 None => format!(
                     "To begin again without any data, stop the nodes with `{down}`, and remove the directory {}.",
                     dir.display()
