@@ -344,6 +344,16 @@ fn samples_that_redis_has_twice_or_out_of_order_are_sorted() {
 }
 
 #[test]
+fn a_head_with_samples_out_of_order_is_refused() {
+    let mut head = series_of([(5, 1.0), (6, 1.0)]).head();
+    let last_timestamp = head.len() - 9;
+    for timestamp in [4, 5, 6] {
+        head[last_timestamp] = timestamp;
+        assert_eq!(Series::from_head(&head).is_ok(), timestamp == 6);
+    }
+}
+
+#[test]
 fn late_samples_do_not_prevent_drops() {
     for stride in [2, 4, 8] {
         let mut series = Series::new(Settings { retention_ms: 20, chunk_bytes: 48, ..Settings::default() }).unwrap();

@@ -363,6 +363,10 @@ impl Loader {
         check(self.misplaced.len() <= MISPLACED_MAX)
     }
 
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.misplaced.is_empty()
+    }
+
     fn append(&mut self, sample: Sample) {
         if self.pending.len() == BLOCK_MAX {
             self.seal_pending();

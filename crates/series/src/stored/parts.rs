@@ -46,7 +46,7 @@ impl Series {
         for _ in 0..count {
             loader.push(Sample { timestamp: head.integer()?, value: head.double()? })?;
         }
-        check(head.rest.is_empty())?;
+        check(head.rest.is_empty() && loader.is_ordered())?;
         Ok(series.with_samples(loader.finish()))
     }
 
