@@ -188,8 +188,8 @@ impl<'e> BatchRunner<'e> {
         if has_keys {
             self.check_redirect(cx, args)?;
         }
-        // The slots are here before the role. Until then, a write in a script would fail, and a write to a writable
-        // replica would not be replicated.
+        // A promoted replica owns its slots before it is a primary. In this time, a write in a script would fail, and
+        // a write to a writable replica would not be replicated.
         let needs_role = has_keys || cx.command.has(WRITE);
         if needs_role && self.engine.is_becoming_primary() { Err(NotRun::Delayed(SLOTS_BUSY)) } else { Ok(()) }
     }

@@ -135,7 +135,7 @@ impl Rule {
 
     /// Computes the open bucket again.
     fn reopen(&mut self, samples: &Samples, results: &mut RuleResults) {
-        // In Redis, only an appended sample opens the first bucket, or marks a bucket as not empty.
+        // Redis treats the open bucket as empty until a usable sample is appended to it.
         results.may_differ_in_redis |= !self.accumulator.has_samples;
         self.open = samples.last().map(|newest| self.buckets.around(newest.timestamp));
         self.accumulator = match &self.open {

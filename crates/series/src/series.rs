@@ -20,7 +20,7 @@ pub struct Series {
     pub(crate) source: Option<Arc<[u8]>>,
     pub(crate) rules: Vec<Rule>,
     /// Timestamp of the sample with which IGNORE compares the next one, if this is not the newest sample.
-    /// As in Redis, a correction that adds a newer bucket does not move it.
+    /// As in Redis, this timestamp stays the same if a correction adds a newer bucket.
     pub(crate) ignore_base: Option<u64>,
 }
 
@@ -228,7 +228,7 @@ impl Series {
         self.ignore_base = timestamp.filter(|_| self.settings.ignore.time_ms > 0 && timestamp < newest);
     }
 
-    /// Completes a series from a stored form.
+    /// Gives a series the samples that were read from its stored form.
     pub(crate) fn with_samples(mut self, samples: Samples) -> Self {
         self.samples = samples;
         self.set_ignore_base(self.ignore_base);

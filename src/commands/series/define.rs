@@ -103,7 +103,7 @@ pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let settings = parse_settings(args, &args[2..], old.clone().unwrap_or_default())?;
     let settings = Settings { encoding: old?.encoding, ..settings };
     if args.len() > 2 {
-        // Without IGNORE, a present or former destination has not noted with which sample Redis would compare.
+        // In Redis, IGNORE can compare with an older sample. Cairn tracks that sample only while IGNORE is set.
         let series = find(cx, args[1])?;
         let begins_to_ignore =
             series.newest().is_some() && series.settings().ignore.time_ms == 0 && settings.ignore.time_ms > 0;

@@ -320,7 +320,7 @@ fn wait_for_nodes(
         }
         members.push(*port);
     }
-    // The wait comes second, because it can fail for lack of a node that was just named.
+    // Wait only after the messages above, because they can explain why the wait fails.
     for port in &members {
         let mut node = Client::connect(&address(*port), &local_tls::credentials(dir))?;
         page = page.or_else(|| page_url(&mut node, dir));

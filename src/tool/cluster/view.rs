@@ -10,7 +10,7 @@ use crate::tool::error::ToolError;
 use crate::types::features::Feature;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// It follows the name of a node.
+/// Print this text after the name of a node.
 pub(super) const FORGOTTEN_ADVICE: &str = "is unknown to the other nodes. CLUSTER MEET joins it again with its data. \
     If you have removed it and do not need its keys, send CLUSTER RESET HARD to it before you add it. A primary \
     needs FLUSHALL first";

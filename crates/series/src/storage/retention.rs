@@ -26,7 +26,7 @@ pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, key: &[u8
     let (count, chunk_bytes) = (samples.stored_count(), settings.chunk_bytes as usize);
     // This is the mean number of samples between two attempts. It grows with the work of a drop.
     let period = (count / 8).min(chunk_bytes).max(PERIOD_MIN).next_power_of_two();
-    // After a gap or with a lower retention, much memory can become free. This does not wait for a long period.
+    // After a gap or a lower retention, many samples expire at once. Then the shortest period applies.
     let has_backlog = || samples.count_before(samples.floor()) > 2 * SAMPLES_PER_BYTE_MAX * chunk_bytes + period;
     let is_due = is_turn(key, count, period) || (is_turn(key, count, PERIOD_MIN) && has_backlog());
     if !is_due || !samples.has_expired() {
@@ -34,16 +34,16 @@ pub(crate) fn drop_expired(samples: &mut Samples, settings: &Settings, key: &[u8
     }
     let oldest_kept = before_chunk(samples, u64::MAX, settings)
         .and_then(|newest| before_chunk(samples, newest.saturating_sub(settings.retention_ms), settings));
-    // After a small drop, the series would soon have the same count, and so its next turn.
+    // Skip a small drop. Otherwise the series would soon reach the same count, and repeat this work.
     if let Some(surplus) = oldest_kept.map(|it| samples.count_before(it)).filter(|surplus| *surplus >= period / 2) {
         samples.remove_oldest(surplus);
     }
 }
 
-/// Returns true for one count in each period. So among appended samples, two turns are less than two periods apart.
+/// Returns true if a series with `count` samples should try a drop. Each period has exactly one such count.
 ///
-/// The key decides which count it is, so series that are written together take different turns. The choice changes
-/// with each period, so no regular pattern of late samples skips all turns.
+/// A hash of the key chooses it, so different series try at different times. A late sample can skip the chosen count.
+/// Each period has another hash, so that this does not happen in all periods.
 fn is_turn(key: &[u8], count: usize, period: usize) -> bool {
     debug_assert!(period.is_power_of_two());
     let (start, mask) = (count & !(period - 1), period - 1);

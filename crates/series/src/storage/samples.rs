@@ -348,7 +348,7 @@ pub(crate) struct Loader {
     samples: Samples,
     /// Samples that are not sealed yet. They include the newest sample.
     pending: Run,
-    /// After a direct write to a destination, Redis can have samples twice or out of order. The last value counts.
+    /// After a direct write to a destination, Redis can have samples twice or out of order. The last value is kept.
     misplaced: BTreeMap<u64, f64>,
 }
 
