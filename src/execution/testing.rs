@@ -112,6 +112,8 @@ impl TestServer {
         let hasher = KeyHasher::from_seed(1, 2);
         let engine = Arc::new(Engine::new(LiveConfig::new(config, None), workers, registry::count(), hasher));
         engine.change_feeds(|feeds| feeds.set_log(Some(Arc::new(recorder.clone()))));
+        // A job could lock a slot while a command needs it. Without jobs, the first query builds the index.
+        engine.run_no_index_jobs();
         engine.open_indexes();
         let executor = Executor::new(Worker::new(engine.clone(), 0), Arc::new(CommandLookup::with_default_names()));
         TestServer { engine, executor, sessions: Vec::new(), recorder }

@@ -12,7 +12,7 @@ pub mod rows;
 pub mod shards;
 mod slot_access;
 mod stale_slots;
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
 mod testing;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,4 @@
-//! Lets the simulations compare each index with a scan of the keys.
+//! Lets tests run without background jobs, and compare each index with a scan of the keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -69,7 +69,7 @@ fn pass_time(duration_ms: u64) {
 
 /// Returns a server with a temporary index `i` that has these keys.
 fn server_with(keys: &[&str]) -> TestServer {
-    // Background jobs have the real time. It must stay behind the time of the test, or they would note later uses.
+    // From here on, only the test moves the clock.
     pass_time(if clock::SIMULATED_MS.get().is_none() { 24 * 3_600_000 } else { 0 });
     let mut server = TestServer::new();
     assert_eq!(server.run(&format!("FT.CREATE i TEMPORARY {} SCHEMA n NUMERIC", IDLE_MS / 1000)), "+OK\r\n");
