@@ -330,7 +330,7 @@ fn wait_for_nodes(
         waited.map_err(|reason| {
             let advice = match other_members(dir, ports).iter().find(|member| !answers(member, dir)) {
                 Some(member) => format!("Start the member {}, which does not answer.", member.address),
-                None if members.len() < ports.len() => "A node that is named above may be missing.".into(),
+                None if members.len() < ports.len() => "The cluster may need the slots of a node named above.".into(),
                 None => format!(
                     "To begin again without any data, stop the nodes with `{down}`, and remove the directory {}.",
                     dir.display()
