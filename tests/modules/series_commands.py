@@ -149,15 +149,17 @@ def compare_ignored_buckets(primary, replica, random):
                 run(f"TS.ADD s{key} {time} 1")
                 run(f"TS.DEL s{key} {time - random.randrange(12, 40)} {time - random.randrange(1, 12)}")
 
-    keys = range(40)
+    keys = range(80)
     run("FLUSHALL")
     for key in keys:
         run(f"TS.CREATE s{key} DUPLICATE_POLICY LAST")
-        run(f"TS.CREATE d{key} IGNORE 90 4")
+        run(f"TS.CREATE d{key}" + " IGNORE 90 4" * (key % 2))
         run(f"TS.CREATERULE s{key} d{key} AGGREGATION max 10")
         run(f"TS.ADD s{key} 100 1")
     write(range(130, 250, 6))
     follow(replica, primary)
+    for key in keys:
+        run(f"TS.ALTER d{key} IGNORE 90 4")
     write(range(250, 400, 6))
     assert primary.client("WAIT", 1, 10_000) == b"1", replica.log()
     for key in keys:

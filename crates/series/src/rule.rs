@@ -23,7 +23,7 @@ pub struct Rule {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleResults {
     pub changes: Vec<Change>,
-    /// True if a rule has computed a bucket again, and Redis can get another value for it. See the README.
+    /// True if Redis can get another result, such as for a bucket that a rule computes again. See the README.
     pub may_differ_in_redis: bool,
 }
 

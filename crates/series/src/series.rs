@@ -21,6 +21,7 @@ pub struct Series {
     pub(crate) rules: Vec<Rule>,
     /// Timestamp of the sample with which IGNORE compares the next one, if this is not the newest sample.
     /// As in Redis, this timestamp stays the same if a correction adds a newer bucket.
+    /// A series without IGNORE has it too, because TS.ALTER can set IGNORE later.
     pub(crate) ignore_base: Option<u64>,
 }
 
@@ -56,7 +57,6 @@ impl Series {
     pub fn alter(&mut self, settings: Settings) -> Result<(), Error> {
         settings.check()?;
         self.settings = settings;
-        self.set_ignore_base(self.ignore_base);
         self.update_floor();
         Ok(())
     }
@@ -99,7 +99,9 @@ impl Series {
     pub fn write_and_trim<T>(&mut self, key: &[u8], write: impl FnOnce(&mut Self) -> T) -> T {
         let old_newest = self.newest().map(|newest| newest.timestamp);
         let result = write(self);
-        if self.samples.floor() > 0 && self.newest().map(|newest| newest.timestamp) > old_newest {
+        // As in Redis, a correction that adds a newer bucket drops nothing. So the base sample stays.
+        let may_drop = self.samples.floor() > 0 && self.ignore_base.is_none();
+        if may_drop && self.newest().map(|newest| newest.timestamp) > old_newest {
             drop_expired(&mut self.samples, &self.settings, key);
         }
         result
@@ -116,7 +118,9 @@ impl Series {
         {
             return Ok(Added::Ignored { newest_timestamp: base.timestamp });
         }
-        let mut results = RuleResults::default();
+        // Redis takes the base sample for the newest one. It would append this sample, or increment another value.
+        let may_differ_in_redis = self.ignore_base.is_some_and(|base| base < sample.timestamp);
+        let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
             Some(newest) if sample.timestamp <= newest.timestamp => {
                 self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
@@ -217,7 +221,7 @@ impl Series {
         self.base_sample().filter(|base| self.settings.ignore.covers(*base, new))
     }
 
-    /// Returns the sample with which IGNORE compares the next one. If it was dropped, its value is NaN.
+    /// Returns the sample with which IGNORE compares the next one. If a stored form lacks it, its value is NaN.
     pub(crate) fn base_sample(&self) -> Option<Sample> {
         let Some(timestamp) = self.ignore_base else { return self.newest() };
         Some(Sample { timestamp, value: self.samples.stored_value(timestamp).unwrap_or(f64::NAN) })
@@ -225,7 +229,7 @@ impl Series {
 
     fn set_ignore_base(&mut self, timestamp: Option<u64>) {
         let newest = self.newest().map(|newest| newest.timestamp);
-        self.ignore_base = timestamp.filter(|_| self.settings.ignore.time_ms > 0 && timestamp < newest);
+        self.ignore_base = timestamp.filter(|_| timestamp < newest);
     }
 
     /// Gives a series the samples that were read from its stored form.

@@ -287,7 +287,7 @@ fn add_until_drop(series: &mut Series, key: &[u8], mut value: impl FnMut() -> f6
     let (start, count) = (series.newest().unwrap().timestamp, without_retention(series).sample_count());
     let drops = |added: &u64| {
         let sample = Sample { timestamp: start + added, value: value() };
-        series.write_and_trim(key, |it| it.apply(&Edit::Upsert(sample))).unwrap();
+        series.write_and_trim(key, |it| it.apply(&Edit::Close(sample))).unwrap();
         without_retention(series).sample_count() < count + *added as usize
     };
     (1..=10_240).find(drops).unwrap()
@@ -318,6 +318,38 @@ fn in_each_copy_ignore_compares_with_the_last_bucket_that_has_closed() {
             copy.apply(&Edit::Close(Sample { timestamp, value: 8.0 })).unwrap();
             assert_eq!(copy.newest().unwrap().timestamp, 140);
         }
+    }
+}
+
+#[test]
+fn ignore_that_is_set_after_a_correction_compares_with_the_last_bucket_that_has_closed() {
+    let mut series = series_of([(100, 4.0)]);
+    series.apply(&Edit::Upsert(Sample { timestamp: 130, value: 6.0 })).unwrap();
+    let from_rdb = load(&fields_of(&series, b"key"), RDB_VERSION).unwrap();
+    for mut copy in [from_rdb, rebuild(&series.head(), &parts_of(&series)).unwrap(), series] {
+        copy.alter(Settings { ignore: Ignore { time_ms: 25, value: 3.0 }, ..Settings::default() }).unwrap();
+        copy.apply(&Edit::Close(Sample { timestamp: 140, value: 8.0 })).unwrap();
+        assert_eq!(copy.newest().unwrap().timestamp, 140);
+    }
+}
+
+#[test]
+fn corrections_drop_no_bucket_until_the_next_ones_close() {
+    let mut series = Series::new(Settings { retention_ms: 9, ..Settings::default() }).unwrap();
+    for timestamp in 1..=40_000 {
+        series.write_and_trim(b"key", |it| it.apply(&Edit::Upsert(Sample { timestamp, value: 1.0 }))).unwrap();
+    }
+    assert_eq!(series.clone().delete(0, 40_000).unwrap().sample_count, 40_000);
+    assert!(add_until_drop(&mut series, b"key", || 1.0) < 512);
+}
+
+#[test]
+fn a_direct_write_after_a_newer_correction_may_differ_in_redis() {
+    let mut series = series_of([(100, 4.0)]);
+    series.apply(&Edit::Upsert(Sample { timestamp: 130, value: 6.0 })).unwrap();
+    for (timestamp, may_differ) in [(100, false), (120, true), (140, true), (150, false)] {
+        let added = series.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Last);
+        assert!(matches!(added, Ok(Added::Stored(it)) if it.may_differ_in_redis == may_differ), "{timestamp}");
     }
 }
 

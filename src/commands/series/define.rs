@@ -2,7 +2,7 @@
 
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
-use super::copies::{note_other_result, watch_expired_samples};
+use super::copies::watch_expired_samples;
 use super::operation::{LOG_BYTES, store_new};
 use super::options::parse_settings;
 use super::{MISSING, find, links};
@@ -103,17 +103,10 @@ pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let settings = parse_settings(args, &args[2..], old.clone().unwrap_or_default())?;
     let settings = Settings { encoding: old?.encoding, ..settings };
     if args.len() > 2 {
-        // In Redis, IGNORE can compare with an older sample. Cairn tracks that sample only while IGNORE is set.
-        let series = find(cx, args[1])?;
-        let begins_to_ignore =
-            series.newest().is_some() && series.settings().ignore.time_ms == 0 && settings.ignore.time_ms > 0;
         let outcome = watch_expired_samples(cx, args[1], None, |cx| {
             cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| (1, series::alter(entry, settings)))
         });
         outcome?.ok_or(MISSING)??;
-        if begins_to_ignore {
-            note_other_result(cx);
-        }
         cx.engine().on_newer_write(Feature::TimeSeries);
         cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.alter", args[1]);
     }
