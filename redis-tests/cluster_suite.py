@@ -3,12 +3,16 @@ their own in the suite.
 
 In skip.txt these units have the names `cluster/00-base` and so on.
 """
+import itertools
 import re
 import subprocess
 
 PREFIX = "cluster/"
 UNIT = re.compile(r"Testing unit: (?P<name>\S+)\.tcl")
 RESULT = re.compile(r"^\d\d:\d\d:\d\d> (?P<name>.*?): .*?(?P<status>OK|FAILED|SKIPPED)(?P<rest>.*)$")
+# If a test prints whole lines, its result does not follow its name on the same line.
+START = re.compile(r"\d\d:\d\d:\d\d> .*?: ")
+LATE_RESULT = re.compile(r"^OK$|FAILED: .*")
 TEST = "proc test {descr code} {\n"
 COLORS = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -37,9 +41,13 @@ def command(units):
 
 def read_outcomes(lines, new_outcome, on_outcome):
     """Reads the results of the units from the output of the suite. Calls `on_outcome` after each unit."""
-    outcome, details = None, None
+    outcome, details, start = None, None, ""
     for line in lines:
         line = COLORS.sub("", line.rstrip("\n"))
+        if match := START.match(line):
+            start = "" if RESULT.match(line) else match[0]
+        elif start and (match := LATE_RESULT.search(line)):
+            line, start = start + match[0], ""
         if match := UNIT.search(line):
             if outcome:
                 on_outcome(outcome)
@@ -66,5 +74,10 @@ def run(lane, units, skips, new_outcome, on_outcome, start):
     """
     prepare(lane, skips)
     process = start(command(units), lane, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
-    read_outcomes(process.stdout, new_outcome, on_outcome)
-    return process.wait()
+    lines, output = itertools.tee(process.stdout)
+    read_outcomes(lines, new_outcome, on_outcome)
+    status = process.wait()
+    if status:
+        # An exception or a crash report ends the suite without a failed test.
+        print("\nThe suite has failed. Its output:\n", *output, sep="")
+    return status
