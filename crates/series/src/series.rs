@@ -99,7 +99,7 @@ impl Series {
     pub fn write_and_trim<T>(&mut self, key: &[u8], write: impl FnOnce(&mut Self) -> T) -> T {
         let old_newest = self.newest().map(|newest| newest.timestamp);
         let result = write(self);
-        // As in Redis, a correction that adds a newer bucket drops nothing. So the base sample stays.
+        // As in Redis, drop nothing after a correction has added a newer bucket. IGNORE still needs an older sample.
         let may_drop = self.samples.floor() > 0 && self.ignore_base.is_none();
         if may_drop && self.newest().map(|newest| newest.timestamp) > old_newest {
             drop_expired(&mut self.samples, &self.settings, key);
@@ -118,7 +118,7 @@ impl Series {
         {
             return Ok(Added::Ignored { newest_timestamp: base.timestamp });
         }
-        // Redis takes the base sample for the newest one. It would append this sample, or increment another value.
+        // Redis treats the sample at `ignore_base` as the newest. So a write after it can have another result there.
         let may_differ_in_redis = self.ignore_base.is_some_and(|base| base < sample.timestamp);
         let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
@@ -221,7 +221,7 @@ impl Series {
         self.base_sample().filter(|base| self.settings.ignore.covers(*base, new))
     }
 
-    /// Returns the sample with which IGNORE compares the next one. If a stored form lacks it, its value is NaN.
+    /// Returns the sample with which IGNORE compares the next one. The value is NaN if this sample is missing.
     pub(crate) fn base_sample(&self) -> Option<Sample> {
         let Some(timestamp) = self.ignore_base else { return self.newest() };
         Some(Sample { timestamp, value: self.samples.stored_value(timestamp).unwrap_or(f64::NAN) })

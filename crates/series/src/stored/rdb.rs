@@ -7,7 +7,7 @@
 //!              number of labels, their names and values, number of rules, rules
 //! plain chunk  first timestamp, number of samples, size in bytes, 8 + 8 little-endian bytes for each sample
 //! ```
-//! As in Redis, the "newest" sample is the one with which IGNORE compares the next. A correction can add newer ones.
+//! As in Redis, the "newest" fields hold the sample that IGNORE uses. After a correction, newer samples can exist.
 
 use std::ops::ControlFlow;
 
