@@ -322,6 +322,16 @@ EXPECTATIONS = (
             ('test "Test hostname validation" {', 'test "Test hostname validation" {R 3 config set cluster-replica-no-failover no'),
         ),
     ),
+    Expectation(
+        "tests/cluster/tests/28-cluster-shards.tcl",
+        "a replica that connects again during the transaction needs no full sync, so it is stopped until the transaction ends",
+        "cluster/28-cluster-shards",
+        ("Test the replica reports a loading state while it's loading",),
+        (
+            (re.compile(r"R \S+ multi\n"), r"\g<0>exec kill -STOP [get_instance_attrib redis $replica_id pid]\n"),
+            (re.compile(r"R \S+ exec\n"), r"\g<0>exec kill -CONT [get_instance_attrib redis $replica_id pid]\n"),
+        ),
+    ),
 )
 
 
