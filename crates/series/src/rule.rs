@@ -79,12 +79,20 @@ impl Rule {
     }
 
     /// Handles a late sample, or a new value for an old timestamp. `samples` already contains this change.
-    pub(crate) fn after_upsert(&mut self, timestamp: u64, samples: &Samples, results: &mut RuleResults) {
-        let bucket = self.buckets.around(timestamp);
+    /// `old` is the value that the timestamp had before.
+    pub(crate) fn after_upsert(&mut self, new: Sample, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
+        let bucket = self.buckets.around(new.timestamp);
         if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {
-            self.reopen(samples, results);
-        } else {
-            self.recompute(&bucket, samples, results);
+            return self.reopen(samples, results);
+        }
+        let mut correction = RuleResults::default();
+        self.recompute(&bucket, samples, &mut correction);
+        results.may_differ_in_redis |= correction.may_differ_in_redis;
+        // If Redis computes NaN, it keeps the old bucket, which can include samples that the source no longer has.
+        // So replace such a bucket only if the write affects it and no part of it has expired.
+        let is_affected = old.into_iter().chain([new.value]).any(|value| self.aggregator().uses(value));
+        if !correction.may_differ_in_redis || (is_affected && bucket.start >= samples.floor()) {
+            results.changes.append(&mut correction.changes);
         }
     }
 

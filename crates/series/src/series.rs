@@ -123,9 +123,15 @@ impl Series {
         let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
             Some(newest) if sample.timestamp <= newest.timestamp => {
-                self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))?;
+                let mut old_value = None;
+                self.samples.upsert(sample, |old| {
+                    old_value = Some(old);
+                    policy.resolve(old, sample.value).map(canonical)
+                })?;
                 self.set_ignore_base(self.ignore_base.map(|base| base.max(sample.timestamp)));
-                self.rules.iter_mut().for_each(|rule| rule.after_upsert(sample.timestamp, &self.samples, &mut results));
+                self.rules
+                    .iter_mut()
+                    .for_each(|rule| rule.after_upsert(sample, old_value, &self.samples, &mut results));
             }
             _ => {
                 self.samples.push(sample);

@@ -344,6 +344,28 @@ fn corrections_drop_no_bucket_until_the_next_ones_close() {
 }
 
 #[test]
+fn nan_does_not_damage_a_closed_bucket() {
+    let edits = |name: &str, retention_ms, samples: &[(u64, f64)], value| {
+        let mut series = series_of(samples.iter().copied().chain([(30, 1.0)]));
+        series.alter(Settings { retention_ms, ..Settings::default() }).unwrap();
+        series.add_rule(b"d", Aggregator::from_name(name.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
+        let added = series.add(Sample { timestamp: 19, value }, DuplicatePolicy::Last);
+        let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
+        assert!(results.may_differ_in_redis);
+        Vec::from_iter(results.changes.into_iter().map(|change| change.edit))
+    };
+    for name in ["sum", "avg", "last", "twa"] {
+        assert_eq!(edits(name, 0, &[], f64::NAN), []);
+        assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
+        assert_eq!(edits(name, 15, &[(10, 5.0), (18, 3.0)], f64::NAN), []);
+        assert_eq!(edits(name, 15, &[(10, 5.0), (18, f64::NAN)], 3.0), []);
+    }
+    let sum = Sample { timestamp: 10, value: 8.0 };
+    assert_eq!(edits("sum", 0, &[(10, 5.0), (18, f64::NAN)], 3.0), [Edit::Upsert(sum)]);
+    assert_eq!(edits("countnan", 0, &[(19, f64::NAN)], 3.0), [Edit::Delete(10..=10)]);
+}
+
+#[test]
 fn a_direct_write_after_a_newer_correction_may_differ_in_redis() {
     let mut series = series_of([(100, 4.0)]);
     series.apply(&Edit::Upsert(Sample { timestamp: 130, value: 6.0 })).unwrap();
