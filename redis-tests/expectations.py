@@ -324,7 +324,7 @@ EXPECTATIONS = (
     ),
     Expectation(
         "tests/cluster/tests/28-cluster-shards.tcl",
-        "a replica that connects again during the transaction needs no full sync, so it is stopped until the transaction ends",
+        "the test needs a full sync, so it pauses the replica, which could otherwise resume during the transaction",
         "cluster/28-cluster-shards",
         ("Test the replica reports a loading state while it's loading",),
         (
