@@ -85,6 +85,20 @@ fn a_pattern_restores_only_its_keys() {
 }
 
 #[test]
+fn a_restore_warns_of_a_rule_that_a_cluster_cannot_run() {
+    let (server, nodes) = (Server::start(), start_cluster_with("c", 1, &[]));
+    let (mut client, file) = (server.client(), server.path("dump.rdb"));
+    let path = file.to_str().unwrap();
+    check(&mut client, "TS.CREATE a\nTS.CREATE b\nTS.CREATERULE a b AGGREGATION sum 10\nTS.ADD a 1 5\nSAVE");
+    restore(path, &server, &["--replace"]).expect(0, "Restored 2 keys");
+    restore(path, &nodes[0].server, &[]).expect(1, r#"will not run, such as one of "a""#);
+
+    check(&mut client, "RENAME b {a}b\nSAVE");
+    restore(path, &nodes[0].server, &["--replace"]).expect(0, "Restored 2 keys");
+    check(&mut nodes[0].server.client(), "TS.ADD a 10 1\nTS.DEL {a}b 0 0 => :1");
+}
+
+#[test]
 fn errors_name_the_next_step() {
     let (server, directory) = (Server::start(), Directory::new());
     let (path, manifest) = (directory.text("backup"), directory.path("backup/backup.json"));

@@ -57,12 +57,21 @@ pub fn run(
     if let Some(pattern) = source.unused_patterns.first() {
         return Err(unchanged(format!("no key of the backup matches the pattern {pattern:?}").into()));
     }
-    let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
+    let is_cluster = is_cluster(server, credentials).map_err(unchanged)?;
+    let mut primaries = connect(server, is_cluster, credentials, &source, old_data).map_err(unchanged)?;
     check_commands(&primaries, &source, old_data).map_err(unchanged)?;
     if old_data == OldData::Replace {
         primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
     }
     let mut status = source.print_warnings();
+    if is_cluster && let Some(key) = &source.cross_slot_series {
+        println!(
+            "Some rules of time series will not run, such as one of \"{}\". In a cluster, both keys of a rule need the \
+             same hash tag. To keep the rules, RENAME their keys on a single server, and make a new backup.",
+            key.escape_ascii()
+        );
+        status = ToolStatus::Incomplete;
+    }
     let advice = if old_data == OldData::Keep { "Run the command again" } else { "To begin again, add --replace" };
     let expired_count = write(&source, &mut primaries, old_data)
         .map_err(|error| error.with_note(format!("The restore is incomplete. {advice}.")))?;
@@ -81,14 +90,18 @@ pub fn run(
     Ok(status)
 }
 
+fn is_cluster(server: &str, credentials: &Credentials) -> Result<bool, ToolError> {
+    Ok(view::read_if_cluster(&mut Client::connect(server, credentials)?)?.is_some())
+}
+
 /// Connects to all primaries. Fails unless they can take the backup.
 fn connect(
     server: &str,
+    is_cluster: bool,
     credentials: &Credentials,
     source: &Source,
     old_data: OldData,
 ) -> Result<Vec<Primary>, ToolError> {
-    let is_cluster = view::read_if_cluster(&mut Client::connect(server, credentials)?)?.is_some();
     let owners = match is_cluster {
         true => {
             view::read_primaries(server, credentials)?.into_iter().map(|node| (node.slot_set(), node.address)).collect()

@@ -17,6 +17,8 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
+use crate::store::series::series_of;
+use crate::store::{EntryRef, ValueType};
 use crate::tool::ToolStatus;
 use crate::tool::cluster::mark;
 use crate::tool::error::ToolError;
@@ -57,6 +59,8 @@ pub(super) struct Source {
     pub indexes: BTreeMap<ItemName, Item>,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
+    /// The first time series that has a rule for a key in another slot.
+    pub cross_slot_series: Option<Vec<u8>>,
 }
 
 impl Source {
@@ -84,9 +88,8 @@ impl Source {
                 self.foreign_key_count += u64::from(!file.slots.contains(slot));
                 self.used_slots.insert(slot);
                 self.highest_db = self.highest_db.max(db);
-                let key = saved.key;
-                if let Some(feature) = needed_feature(saved) {
-                    self.newer_keys.entry(feature).or_default().entry(slot).or_insert_with(|| key.into());
+                if let RdbValue::Decoded(collection) = saved.value {
+                    self.note_collection(saved.key, slot, collection.into_entry(saved.key, None, 0).view());
                 }
                 Ok(())
             }
@@ -113,6 +116,18 @@ impl Source {
             Err(format!("its keys or slots differ from those in {}", manifest::FILE_NAME).into())
         } else {
             Ok(())
+        }
+    }
+
+    /// Records what a collection needs from the target.
+    fn note_collection(&mut self, key: &[u8], slot: SlotId, entry: EntryRef<'_>) {
+        if let Some(feature) = Feature::of_entry(entry) {
+            self.newer_keys.entry(feature).or_default().entry(slot).or_insert_with(|| key.into());
+        }
+        if entry.has_type(ValueType::TimeSeries)
+            && series_of(entry).rules().iter().any(|rule| SlotId::of_key(rule.destination()) != slot)
+        {
+            self.cross_slot_series.get_or_insert_with(|| key.into());
         }
     }
 
@@ -183,11 +198,6 @@ impl Source {
 
 fn matches(pattern: &OsString, key: &[u8]) -> bool {
     glob::matches(pattern.as_encoded_bytes(), key, false)
-}
-
-fn needed_feature(saved: SavedKey<'_>) -> Option<Feature> {
-    let RdbValue::Decoded(collection) = saved.value else { return None };
-    Feature::of_entry(collection.into_entry(saved.key, None, 0).view())
 }
 
 /// Calls `visit` with each event of an RDB file, and the selected database. Leaves out the keys of unfinished atomic
