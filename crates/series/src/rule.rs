@@ -43,6 +43,13 @@ pub enum Edit {
     Delete(RangeInclusive<u64>),
 }
 
+/// Whether a write has added, replaced or deleted a value other than NaN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    Changed,
+    Unchanged,
+}
+
 impl Rule {
     pub(crate) fn new(destination: &[u8], aggregator: Aggregator, buckets: Buckets) -> Self {
         Self { destination: destination.into(), buckets, open: None, accumulator: Accumulator::new(aggregator) }
@@ -79,20 +86,18 @@ impl Rule {
     }
 
     /// Handles a late sample, or a new value for an old timestamp. `samples` already contains this change.
-    /// `old` is the value that the timestamp had before.
-    pub(crate) fn after_upsert(&mut self, new: Sample, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
-        let bucket = self.buckets.around(new.timestamp);
+    pub(crate) fn after_upsert(
+        &mut self,
+        timestamp: u64,
+        numbers: Numbers,
+        samples: &Samples,
+        results: &mut RuleResults,
+    ) {
+        let bucket = self.buckets.around(timestamp);
         if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {
-            return self.reopen(samples, results);
-        }
-        let mut correction = RuleResults::default();
-        self.recompute(&bucket, samples, &mut correction);
-        results.may_differ_in_redis |= correction.may_differ_in_redis;
-        // If Redis computes NaN, it keeps the old bucket, which can include samples that the source no longer has.
-        // So replace such a bucket only if the write affects it and no part of it has expired.
-        let is_affected = old.into_iter().chain([new.value]).any(|value| self.aggregator().uses(value));
-        if !correction.may_differ_in_redis || (is_affected && bucket.start >= samples.floor()) {
-            results.changes.append(&mut correction.changes);
+            self.reopen(samples, results);
+        } else {
+            self.recompute(&bucket, numbers, samples, results);
         }
     }
 
@@ -101,6 +106,7 @@ impl Rule {
         &mut self,
         span: &RangeInclusive<u64>,
         old_newest: u64,
+        numbers: Numbers,
         samples: &Samples,
         results: &mut RuleResults,
     ) {
@@ -111,11 +117,11 @@ impl Rule {
         let first_change = results.changes.len();
         // Only the two outer buckets can still have samples.
         if first < open {
-            self.recompute(&self.buckets.get(first), samples, results);
+            self.recompute(&self.buckets.get(first), numbers, samples, results);
             self.delete_buckets(first + 1..last.min(open), results);
         }
         if first < last && last < open {
-            self.recompute(&self.buckets.get(last), samples, results);
+            self.recompute(&self.buckets.get(last), numbers, samples, results);
         }
         if last >= old_open {
             // If the open bucket has lost all samples, an earlier bucket opens again.
@@ -153,16 +159,37 @@ impl Rule {
     }
 
     /// Gives a closed bucket its current value.
-    fn recompute(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) {
+    fn recompute(&self, bucket: &Range<u64>, numbers: Numbers, samples: &Samples, results: &mut RuleResults) {
         let (accumulator, mut neighbor) = (self.accumulate(bucket, samples, results), None);
         if accumulator.uses_neighbors() {
             neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
+        }
+        // If Redis computes NaN, it keeps the old value, which can include samples that the source no longer has.
+        let may_improve = numbers == Numbers::Changed && bucket.start >= samples.floor();
+        if !may_improve && self.is_nan_in_redis(bucket, samples) {
+            return;
         }
         results.changes.push(self.change(if accumulator.has_samples {
             Edit::Upsert(Sample { timestamp: bucket.start, value: accumulator.value(bucket.end, neighbor) })
         } else {
             Edit::Delete(bucket.start..=bucket.start)
         }));
+    }
+
+    /// Returns true if Redis would compute this bucket from a NaN sample.
+    fn is_nan_in_redis(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
+        let is_nan = |sample: Option<Sample>| sample.is_some_and(|it| it.value.is_nan());
+        let before = |timestamp| Finder::new(samples).before(timestamp, |_| true);
+        let from = |timestamp| Finder::new(samples).at_or_after(timestamp, |_| true);
+        let Some(first) = from(bucket.start).filter(|first| first.timestamp < bucket.end) else { return false };
+        let has_nan = || samples.has_value(&(bucket.start..=bucket.end - 1), f64::is_nan);
+        match self.accumulator.state {
+            State::Count(_) | State::Extremes { .. } => false,
+            State::First(_) => first.value.is_nan(),
+            State::Last(_) => is_nan(before(bucket.end)),
+            State::Sum(_) | State::Average { .. } | State::Moments { .. } => has_nan(),
+            State::Curve(_) => has_nan() || is_nan(before(bucket.start)) || is_nan(from(bucket.end)),
+        }
     }
 
     fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {

@@ -5,6 +5,7 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
+use crate::rule::Numbers;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
@@ -123,15 +124,11 @@ impl Series {
         let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
             Some(newest) if sample.timestamp <= newest.timestamp => {
-                let mut old_value = None;
-                self.samples.upsert(sample, |old| {
-                    old_value = Some(old);
-                    policy.resolve(old, sample.value).map(canonical)
-                })?;
+                let numbers = self.upsert(sample, policy)?;
                 self.set_ignore_base(self.ignore_base.map(|base| base.max(sample.timestamp)));
                 self.rules
                     .iter_mut()
-                    .for_each(|rule| rule.after_upsert(sample, old_value, &self.samples, &mut results));
+                    .for_each(|rule| rule.after_upsert(sample.timestamp, numbers, &self.samples, &mut results));
             }
             _ => {
                 self.samples.push(sample);
@@ -141,6 +138,17 @@ impl Series {
             }
         }
         Ok(Added::Stored(results))
+    }
+
+    /// Stores a sample at any timestamp. If the timestamp already has a value, the policy applies.
+    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Numbers, Error> {
+        let mut is_changed = !sample.value.is_nan();
+        self.samples.upsert(sample, |old| {
+            let new = canonical(policy.resolve(old, sample.value)?);
+            is_changed = new.to_bits() != canonical(old).to_bits();
+            Ok(new)
+        })?;
+        Ok(if is_changed { Numbers::Changed } else { Numbers::Unchanged })
     }
 
     /// Returns false if a sample with this timestamp certainly gives no [`crate::Change`].
@@ -190,9 +198,11 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
+        let has_number = self.samples.has_value(&(from..=to), |value| !value.is_nan());
+        let numbers = if has_number { Numbers::Changed } else { Numbers::Unchanged };
         let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
         for rule in &mut self.rules {
-            rule.after_delete(&(from..=to), old_newest.timestamp, &self.samples, &mut deleted.rules);
+            rule.after_delete(&(from..=to), old_newest.timestamp, numbers, &self.samples, &mut deleted.rules);
         }
         Ok(deleted)
     }
@@ -202,7 +212,7 @@ impl Series {
         Finder::new(&self.samples).before(timestamp, |_| true).map(|sample| sample.timestamp)
     }
 
-    /// Applies the edit of a rule to its destination. It uses no rule and no duplicate policy.
+    /// Applies the edit of a rule to its destination. It runs no rule, and its duplicate policy is always LAST.
     /// It also writes expired samples. It fails only if a timestamp is too high.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Error> {
         let base = self.ignore_base.or(self.newest().map(|newest| newest.timestamp));
@@ -216,7 +226,7 @@ impl Series {
             }
         };
         check(sample.timestamp <= TIMESTAMP_MAX)?;
-        self.samples.upsert(sample, |_| Ok(sample.value))?;
+        self.upsert(sample, DuplicatePolicy::Last)?;
         self.set_ignore_base(base);
         self.update_floor();
         Ok(())

@@ -351,18 +351,36 @@ fn nan_does_not_damage_a_closed_bucket() {
         series.add_rule(b"d", Aggregator::from_name(name.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
         let added = series.add(Sample { timestamp: 19, value }, DuplicatePolicy::Last);
         let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
-        assert!(results.may_differ_in_redis);
+        assert_eq!(results.may_differ_in_redis, name != "max");
         Vec::from_iter(results.changes.into_iter().map(|change| change.edit))
     };
     for name in ["sum", "avg", "last", "twa"] {
         assert_eq!(edits(name, 0, &[], f64::NAN), []);
         assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
         assert_eq!(edits(name, 15, &[(10, 5.0), (18, 3.0)], f64::NAN), []);
-        assert_eq!(edits(name, 15, &[(10, 5.0), (18, f64::NAN)], 3.0), []);
     }
+    let with_nan = [(10, 5.0), (18, f64::NAN)];
+    assert_eq!(edits("sum", 15, &with_nan, 3.0), []);
+    assert_eq!(edits("first", 15, &with_nan, 3.0), []);
+    for (name, value) in [("last", 3.0), ("max", 3.0), ("count", 1.0), ("countnan", 1.0)] {
+        assert_eq!(edits(name, 15, &with_nan, 3.0), [Edit::Upsert(Sample { timestamp: 10, value })], "{name}");
+    }
+    assert_eq!(edits("twa", 0, &[(18, f64::NAN), (19, 1.0)], f64::NAN), []);
     let sum = Sample { timestamp: 10, value: 8.0 };
     assert_eq!(edits("sum", 0, &[(10, 5.0), (18, f64::NAN)], 3.0), [Edit::Upsert(sum)]);
     assert_eq!(edits("countnan", 0, &[(19, f64::NAN)], 3.0), [Edit::Delete(10..=10)]);
+}
+
+#[test]
+fn a_closed_bucket_survives_a_deleted_or_computed_nan() {
+    let mut series = series_of([(17, 2.0), (18, f64::NAN), (19, f64::NAN), (30, 1.0)]);
+    series.add_rule(b"d", Aggregator::Sum, Buckets::new(10, 0).unwrap()).unwrap();
+    assert_eq!(series.delete(18, 18).unwrap().rules.changes, []);
+    assert_eq!(series.delete(17, 17).unwrap().rules.changes[0].edit, Edit::Delete(10..=10));
+
+    let mut destination = series_of([(10, 5.0)]);
+    destination.apply(&Edit::Upsert(Sample { timestamp: 10, value: f64::NAN })).unwrap();
+    assert_eq!(destination.newest().unwrap().value, 5.0);
 }
 
 #[test]

@@ -122,6 +122,14 @@ impl Samples {
         }])
     }
 
+    /// Returns true if a value in the span passes the test.
+    pub(crate) fn has_value(&self, span: &RangeInclusive<u64>, test: impl Fn(f64) -> bool) -> bool {
+        let found = self.scan(span, Direction::Forward, |_, values| {
+            if values.iter().copied().any(&test) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        found.is_break()
+    }
+
     /// Gives the samples of a span to `visit`, one chunk at a time, until `visit` breaks.
     /// `visit` always gets at least one sample.
     pub(crate) fn scan(
