@@ -91,11 +91,14 @@ fn a_restore_warns_of_a_rule_that_a_cluster_cannot_run() {
     let path = file.to_str().unwrap();
     check(&mut client, "TS.CREATE a\nTS.CREATE b\nTS.CREATERULE a b AGGREGATION sum 10\nTS.ADD a 1 5\nSAVE");
     restore(path, &server, &["--replace"]).expect(0, "Restored 2 keys");
-    restore(path, &nodes[0].server, &[]).expect(1, r#"will not run, such as one of "a""#);
+    restore(path, &nodes[0].server, &[]).expect(1, r#""a" has a rule that will not run"#);
 
     check(&mut client, "RENAME b {a}b\nSAVE");
     restore(path, &nodes[0].server, &["--replace"]).expect(0, "Restored 2 keys");
     check(&mut nodes[0].server.client(), "TS.ADD a 10 1\nTS.DEL {a}b 0 0 => :1");
+
+    check(&mut client, "RENAME {a}b b\nDEL b\nSAVE");
+    restore(path, &nodes[0].server, &["--replace"]).expect(0, "Restored 1 key");
 }
 
 #[test]

@@ -64,10 +64,10 @@ pub fn run(
         primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
     }
     let mut status = source.print_warnings();
-    if is_cluster && let Some(key) = &source.cross_slot_series {
+    if is_cluster && let Some(key) = source.cross_slot_series() {
         println!(
-            "Some rules of time series will not run, such as one of \"{}\". In a cluster, both keys of a rule need the \
-             same hash tag. To keep the rules, RENAME their keys on a single server, and make a new backup.",
+            "The time series \"{}\" has a rule that will not run. Other series may have such rules, too. In a cluster, \
+             both keys of a rule need the same hash tag. RENAME them on a single server, and make a new backup.",
             key.escape_ascii()
         );
         status = ToolStatus::Incomplete;

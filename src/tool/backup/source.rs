@@ -1,24 +1,25 @@
 //! The files that a restore reads: a backup of `cairn backup`, one of `redis-cli --cluster backup`, or one RDB file.
 //! Opening them reads and checks everything, so that a restore writes nothing from a damaged backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use cairn_search::{Definitions, Item, ItemName};
+use cairn_series::{Rule, Series};
 use serde_json::Value;
 
 use super::manifest::{self, HashedFile, Manifest, Part};
-use crate::base::glob;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::base::{clock, glob};
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
+use crate::store::ValueType;
 use crate::store::series::series_of;
-use crate::store::{EntryRef, ValueType};
 use crate::tool::ToolStatus;
 use crate::tool::cluster::mark;
 use crate::tool::error::ToolError;
@@ -59,9 +60,12 @@ pub(super) struct Source {
     pub indexes: BTreeMap<ItemName, Item>,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
-    /// The first time series that has a rule for a key in another slot.
-    pub cross_slot_series: Option<Vec<u8>>,
+    rules_in_sources: CrossSlotRules,
+    rules_in_destinations: CrossSlotRules,
 }
+
+/// The rules of time series whose keys are in different slots: the database, the source and the destination.
+type CrossSlotRules = BTreeSet<(u64, Vec<u8>, Vec<u8>)>;
 
 impl Source {
     pub fn open(path: &Path, patterns: &[OsString]) -> Result<Source, ToolError> {
@@ -89,7 +93,15 @@ impl Source {
                 self.used_slots.insert(slot);
                 self.highest_db = self.highest_db.max(db);
                 if let RdbValue::Decoded(collection) = saved.value {
-                    self.note_collection(saved.key, slot, collection.into_entry(saved.key, None, 0).view());
+                    let entry = collection.into_entry(saved.key, None, 0);
+                    if let Some(feature) = Feature::of_entry(entry.view()) {
+                        self.newer_keys.entry(feature).or_default().entry(slot).or_insert_with(|| saved.key.into());
+                    }
+                    if entry.view().has_type(ValueType::TimeSeries)
+                        && saved.expiry_ms.is_none_or(|expiry_ms| expiry_ms > clock::unix_ms())
+                    {
+                        self.note_rules(db, saved.key, series_of(entry.view()));
+                    }
                 }
                 Ok(())
             }
@@ -119,16 +131,19 @@ impl Source {
         }
     }
 
-    /// Records what a collection needs from the target.
-    fn note_collection(&mut self, key: &[u8], slot: SlotId, entry: EntryRef<'_>) {
-        if let Some(feature) = Feature::of_entry(entry) {
-            self.newer_keys.entry(feature).or_default().entry(slot).or_insert_with(|| key.into());
+    fn note_rules(&mut self, db: u64, key: &[u8], series: &Series) {
+        let has_other_slot = |other: &&[u8]| SlotId::of_key(other) != SlotId::of_key(key);
+        for destination in series.rules().iter().map(Rule::destination).filter(has_other_slot) {
+            self.rules_in_sources.insert((db, key.into(), destination.into()));
         }
-        if entry.has_type(ValueType::TimeSeries)
-            && series_of(entry).rules().iter().any(|rule| SlotId::of_key(rule.destination()) != slot)
-        {
-            self.cross_slot_series.get_or_insert_with(|| key.into());
+        if let Some(source) = series.source().filter(has_other_slot) {
+            self.rules_in_destinations.insert((db, source.into(), key.into()));
         }
+    }
+
+    /// Returns a time series that has a rule for a key in another slot. Both keys of a rule must name each other.
+    pub fn cross_slot_series(&self) -> Option<&[u8]> {
+        self.rules_in_sources.intersection(&self.rules_in_destinations).next().map(|(_, source, _)| &source[..])
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), ToolError> {
