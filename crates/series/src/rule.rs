@@ -46,7 +46,8 @@ pub enum Edit {
 /// Whether a write has added, replaced or deleted a value other than NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbers {
-    Changed,
+    /// The first and the last timestamp of these values.
+    Changed([u64; 2]),
     Unchanged,
 }
 
@@ -164,9 +165,15 @@ impl Rule {
         if accumulator.uses_neighbors() {
             neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
         }
-        // If Redis computes NaN, it keeps the old value, which can include samples that the source no longer has.
-        let may_improve = numbers == Numbers::Changed && bucket.start >= samples.floor();
-        if !may_improve && self.is_nan_in_redis(bucket, samples) {
+        // The old value can include samples that the source no longer has. If Redis computes NaN, it keeps this value.
+        let keeps_old = match numbers {
+            Numbers::Changed(ends) if ends.iter().any(|end| bucket.contains(end)) => {
+                samples.has_expired_from(bucket.start) && self.is_nan_in_redis(bucket, samples)
+            }
+            _ if accumulator.has_samples => self.is_nan_in_redis(bucket, samples),
+            _ => has_nan(bucket, samples),
+        };
+        if keeps_old {
             return;
         }
         results.changes.push(self.change(if accumulator.has_samples {
@@ -182,13 +189,12 @@ impl Rule {
         let before = |timestamp| Finder::new(samples).before(timestamp, |_| true);
         let from = |timestamp| Finder::new(samples).at_or_after(timestamp, |_| true);
         let Some(first) = from(bucket.start).filter(|first| first.timestamp < bucket.end) else { return false };
-        let has_nan = || samples.has_value(&(bucket.start..=bucket.end - 1), f64::is_nan);
         match self.accumulator.state {
             State::Count(_) | State::Extremes { .. } => false,
             State::First(_) => first.value.is_nan(),
             State::Last(_) => is_nan(before(bucket.end)),
-            State::Sum(_) | State::Average { .. } | State::Moments { .. } => has_nan(),
-            State::Curve(_) => has_nan() || is_nan(before(bucket.start)) || is_nan(from(bucket.end)),
+            State::Sum(_) | State::Average { .. } | State::Moments { .. } => has_nan(bucket, samples),
+            State::Curve(_) => has_nan(bucket, samples) || is_nan(before(bucket.start)) || is_nan(from(bucket.end)),
         }
     }
 
@@ -209,6 +215,10 @@ impl Rule {
         results.may_differ_in_redis |= has_skipped && !has_extremes;
         accumulator
     }
+}
+
+fn has_nan(bucket: &Range<u64>, samples: &Samples) -> bool {
+    samples.has_value(&(bucket.start..=bucket.end - 1), f64::is_nan)
 }
 
 impl RuleResults {

@@ -148,7 +148,7 @@ impl Series {
             is_changed = new.to_bits() != canonical(old).to_bits();
             Ok(new)
         })?;
-        Ok(if is_changed { Numbers::Changed } else { Numbers::Unchanged })
+        Ok(if is_changed { Numbers::Changed([sample.timestamp; 2]) } else { Numbers::Unchanged })
     }
 
     /// Returns false if a sample with this timestamp certainly gives no [`crate::Change`].
@@ -198,13 +198,22 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
-        let has_number = self.samples.has_value(&(from..=to), |value| !value.is_nan());
-        let numbers = if has_number { Numbers::Changed } else { Numbers::Unchanged };
+        let numbers = self.numbers_in(from, to);
         let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
         for rule in &mut self.rules {
             rule.after_delete(&(from..=to), old_newest.timestamp, numbers, &self.samples, &mut deleted.rules);
         }
         Ok(deleted)
+    }
+
+    /// Returns what a delete from `from` to `to` would change.
+    fn numbers_in(&self, from: u64, to: u64) -> Numbers {
+        if !self.samples.has_value(&(from..=to), |value| !value.is_nan()) {
+            return Numbers::Unchanged;
+        }
+        let mut finder = Finder::new(&self.samples);
+        let ends = [finder.number_from(from), finder.number_before(to + 1)];
+        Numbers::Changed(ends.map(|end| end.expect("the span has a number").timestamp))
     }
 
     /// Returns the timestamp of the newest sample before a timestamp.

@@ -351,7 +351,7 @@ fn nan_does_not_damage_a_closed_bucket() {
         series.add_rule(b"d", Aggregator::from_name(name.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
         let added = series.add(Sample { timestamp: 19, value }, DuplicatePolicy::Last);
         let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
-        assert_eq!(results.may_differ_in_redis, name != "max");
+        assert_eq!(results.may_differ_in_redis, name != "max" || value.is_nan());
         Vec::from_iter(results.changes.into_iter().map(|change| change.edit))
     };
     for name in ["sum", "avg", "last", "twa"] {
@@ -359,6 +359,13 @@ fn nan_does_not_damage_a_closed_bucket() {
         assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
         assert_eq!(edits(name, 15, &[(10, 5.0), (18, 3.0)], f64::NAN), []);
     }
+    for name in ["count", "min", "max", "range"] {
+        assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
+    }
+    assert_eq!(
+        edits("sum", 15, &[(5, 1.0), (18, f64::NAN)], 3.0),
+        [Edit::Upsert(Sample { timestamp: 10, value: 3.0 })]
+    );
     let with_nan = [(10, 5.0), (18, f64::NAN)];
     assert_eq!(edits("sum", 15, &with_nan, 3.0), []);
     assert_eq!(edits("first", 15, &with_nan, 3.0), []);
@@ -373,9 +380,11 @@ fn nan_does_not_damage_a_closed_bucket() {
 
 #[test]
 fn a_closed_bucket_survives_a_deleted_or_computed_nan() {
-    let mut series = series_of([(17, 2.0), (18, f64::NAN), (19, f64::NAN), (30, 1.0)]);
+    let mut series = series_of([(16, f64::NAN), (17, 2.0), (18, f64::NAN), (19, f64::NAN), (22, 1.0), (30, 1.0)]);
     series.add_rule(b"d", Aggregator::Sum, Buckets::new(10, 0).unwrap()).unwrap();
     assert_eq!(series.delete(18, 18).unwrap().rules.changes, []);
+    let edits = series.delete(19, 25).unwrap().rules.changes.into_iter().map(|change| change.edit);
+    assert_eq!(Vec::from_iter(edits), [Edit::Delete(20..=20)]);
     assert_eq!(series.delete(17, 17).unwrap().rules.changes[0].edit, Edit::Delete(10..=10));
 
     let mut destination = series_of([(10, 5.0)]);
