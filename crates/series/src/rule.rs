@@ -43,10 +43,10 @@ pub enum Edit {
     Delete(RangeInclusive<u64>),
 }
 
-/// Whether a write has added, replaced or deleted a value other than NaN.
+/// Tells whether a write has added, replaced or deleted numbers. NaN does not count as a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbers {
-    /// The first and the last timestamp of these values.
+    /// The timestamps of the first and the last changed number.
     Changed([u64; 2]),
     Unchanged,
 }
@@ -165,7 +165,8 @@ impl Rule {
         if accumulator.uses_neighbors() {
             neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
         }
-        // The old value can include samples that the source no longer has. If Redis computes NaN, it keeps this value.
+        // The old value can include samples that the source no longer has. Redis never replaces it with NaN.
+        // It also stays if no number of the bucket has changed and the source shows only NaN there.
         let keeps_old = match numbers {
             Numbers::Changed(ends) if ends.iter().any(|end| bucket.contains(end)) => {
                 samples.has_expired_from(bucket.start) && self.is_nan_in_redis(bucket, samples)
@@ -183,7 +184,7 @@ impl Rule {
         }));
     }
 
-    /// Returns true if Redis would compute this bucket from a NaN sample.
+    /// Returns true if Redis would compute NaN for this bucket.
     fn is_nan_in_redis(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
         let is_nan = |sample: Option<Sample>| sample.is_some_and(|it| it.value.is_nan());
         let before = |timestamp| Finder::new(samples).before(timestamp, |_| true);

@@ -206,7 +206,7 @@ impl Series {
         Ok(deleted)
     }
 
-    /// Returns what a delete from `from` to `to` would change.
+    /// Returns the numbers that a delete of this span would remove. The span includes both ends.
     fn numbers_in(&self, from: u64, to: u64) -> Numbers {
         if !self.samples.has_value(&(from..=to), |value| !value.is_nan()) {
             return Numbers::Unchanged;
