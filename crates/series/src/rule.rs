@@ -7,8 +7,9 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::sync::Arc;
 
 use crate::accumulator::{Accumulator, State};
+use crate::change::{Action, Correction};
 use crate::storage::{Finder, Samples};
-use crate::{Aggregator, Buckets, Direction, Sample};
+use crate::{Aggregator, Buckets, Change, Direction, Edit, Sample};
 
 #[derive(Clone, Debug)]
 pub struct Rule {
@@ -25,30 +26,6 @@ pub struct RuleResults {
     pub changes: Vec<Change>,
     /// True if Redis can get another result, such as for a bucket that a rule computes again. See the README.
     pub may_differ_in_redis: bool,
-}
-
-/// An edit that the caller must give to [`crate::Series::apply`] of the series with the key `destination`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Change {
-    pub destination: Arc<[u8]>,
-    pub edit: Edit,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Edit {
-    /// Writes a bucket that closes. As in Redis, IGNORE can drop it with any duplicate policy.
-    Close(Sample),
-    /// Corrects a closed bucket: adds the sample, or replaces the value at its timestamp.
-    Upsert(Sample),
-    Delete(RangeInclusive<u64>),
-}
-
-/// Tells whether a write has added, replaced or deleted numbers. NaN does not count as a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Numbers {
-    /// The timestamps of the first and the last changed number.
-    Changed([u64; 2]),
-    Unchanged,
 }
 
 impl Rule {
@@ -86,11 +63,19 @@ impl Rule {
         self.accumulator.add(open.start, &[sample.timestamp], &[sample.value]);
     }
 
+    /// Returns the value that the samples give the bucket of a timestamp. Returns `None` unless that bucket is closed.
+    pub(crate) fn closed_value(&self, timestamp: u64, samples: &Samples) -> Option<f64> {
+        let bucket = self.buckets.around(timestamp);
+        samples.last().filter(|newest| bucket.end <= newest.timestamp)?;
+        self.compute(&bucket, samples, &mut RuleResults::default())
+    }
+
     /// Handles a late sample, or a new value for an old timestamp. `samples` already contains this change.
+    /// `old_value` is the result of [`Rule::closed_value`] before it.
     pub(crate) fn after_upsert(
         &mut self,
         timestamp: u64,
-        numbers: Numbers,
+        old_value: Option<f64>,
         samples: &Samples,
         results: &mut RuleResults,
     ) {
@@ -98,16 +83,17 @@ impl Rule {
         if samples.last().is_some_and(|newest| bucket.contains(&newest.timestamp)) {
             self.reopen(samples, results);
         } else {
-            self.recompute(&bucket, numbers, samples, results);
+            self.recompute(&bucket, old_value, samples, results);
         }
     }
 
     /// Handles a delete that `samples` already shows. `old_newest` is the highest timestamp before the delete.
+    /// `old_values` are the results of [`Rule::closed_value`] for both ends of the span.
     pub(crate) fn after_delete(
         &mut self,
         span: &RangeInclusive<u64>,
         old_newest: u64,
-        numbers: Numbers,
+        old_values: [Option<f64>; 2],
         samples: &Samples,
         results: &mut RuleResults,
     ) {
@@ -118,11 +104,11 @@ impl Rule {
         let first_change = results.changes.len();
         // Only the two outer buckets can still have samples.
         if first < open {
-            self.recompute(&self.buckets.get(first), numbers, samples, results);
+            self.recompute(&self.buckets.get(first), old_values[0], samples, results);
             self.delete_buckets(first + 1..last.min(open), results);
         }
         if first < last && last < open {
-            self.recompute(&self.buckets.get(last), numbers, samples, results);
+            self.recompute(&self.buckets.get(last), old_values[1], samples, results);
         }
         if last >= old_open {
             // If the open bucket has lost all samples, an earlier bucket opens again.
@@ -134,11 +120,11 @@ impl Rule {
             self.reopen(samples, results);
         }
         // As in Redis, the deletes come last. The order decides with which sample IGNORE compares.
-        results.changes[first_change..].sort_by_key(|change| matches!(change.edit, Edit::Delete(_)));
+        results.changes[first_change..].sort_by_key(|change| matches!(change.action, Action::Edit(Edit::Delete(_))));
     }
 
     fn change(&self, edit: Edit) -> Change {
-        Change { destination: Arc::clone(&self.destination), edit }
+        Change { destination: Arc::clone(&self.destination), action: Action::Edit(edit) }
     }
 
     fn delete_buckets(&self, indexes: Range<u64>, results: &mut RuleResults) {
@@ -160,43 +146,38 @@ impl Rule {
     }
 
     /// Gives a closed bucket its current value.
-    fn recompute(&self, bucket: &Range<u64>, numbers: Numbers, samples: &Samples, results: &mut RuleResults) {
+    fn recompute(&self, bucket: &Range<u64>, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
+        let mut of_bucket = RuleResults::default();
+        let new = self.compute(bucket, samples, &mut of_bucket);
+        results.may_differ_in_redis |= of_bucket.may_differ_in_redis;
+        let has_samples =
+            || Finder::new(samples).before(bucket.end, |_| true).is_some_and(|it| it.timestamp >= bucket.start);
+        let action = if of_bucket.may_differ_in_redis && has_samples() {
+            let old = old.filter(|_| !self.needs_expired_samples(bucket, samples));
+            Action::Correct(Correction { aggregator: self.aggregator(), timestamp: bucket.start, old, new })
+        } else {
+            Action::Edit(Edit::of_bucket(bucket.start, new))
+        };
+        results.changes.push(Change { destination: Arc::clone(&self.destination), action });
+    }
+
+    /// Returns true if expired samples can affect the new value of a bucket, even if they did not affect the old one.
+    fn needs_expired_samples(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
+        samples.has_expired()
+            && match self.accumulator.state {
+                State::Count(_) | State::Sum(_) | State::Last(_) => false,
+                State::Curve(_) => Finder::new(samples).number_before(bucket.start).is_none(),
+                _ => bucket.start < samples.floor(),
+            }
+    }
+
+    /// Returns the value of a closed bucket, or `None` if it has no usable sample.
+    fn compute(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Option<f64> {
         let (accumulator, mut neighbor) = (self.accumulate(bucket, samples, results), None);
         if accumulator.uses_neighbors() {
             neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
         }
-        // The old value can include samples that the source no longer has. Redis never replaces it with NaN.
-        // It also stays if no number of the bucket has changed and the source shows only NaN there.
-        let keeps_old = match numbers {
-            Numbers::Changed(ends) if ends.iter().any(|end| bucket.contains(end)) => {
-                samples.has_expired_from(bucket.start) && self.is_nan_in_redis(bucket, samples)
-            }
-            _ if accumulator.has_samples => self.is_nan_in_redis(bucket, samples),
-            _ => has_nan(bucket, samples),
-        };
-        if keeps_old {
-            return;
-        }
-        results.changes.push(self.change(if accumulator.has_samples {
-            Edit::Upsert(Sample { timestamp: bucket.start, value: accumulator.value(bucket.end, neighbor) })
-        } else {
-            Edit::Delete(bucket.start..=bucket.start)
-        }));
-    }
-
-    /// Returns true if Redis would compute NaN for this bucket.
-    fn is_nan_in_redis(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
-        let is_nan = |sample: Option<Sample>| sample.is_some_and(|it| it.value.is_nan());
-        let before = |timestamp| Finder::new(samples).before(timestamp, |_| true);
-        let from = |timestamp| Finder::new(samples).at_or_after(timestamp, |_| true);
-        let Some(first) = from(bucket.start).filter(|first| first.timestamp < bucket.end) else { return false };
-        match self.accumulator.state {
-            State::Count(_) | State::Extremes { .. } => false,
-            State::First(_) => first.value.is_nan(),
-            State::Last(_) => is_nan(before(bucket.end)),
-            State::Sum(_) | State::Average { .. } | State::Moments { .. } => has_nan(bucket, samples),
-            State::Curve(_) => has_nan(bucket, samples) || is_nan(before(bucket.start)) || is_nan(from(bucket.end)),
-        }
+        accumulator.has_samples.then(|| accumulator.value(bucket.end, neighbor))
     }
 
     fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
@@ -205,21 +186,22 @@ impl Rule {
             accumulator
                 .set_neighbor(Finder::new(samples).before(bucket.start, |value| results.accepts_neighbor(value)));
         }
-        let mut has_skipped = false;
+        let (mut has_skipped, mut first, mut last) = (false, None, None);
         let _ = samples.scan(&(bucket.start..=bucket.end - 1), Direction::Forward, |timestamps, values| {
             has_skipped |= values.iter().any(|value| !self.aggregator().uses(*value));
+            (first, last) = (first.or(values.first().copied()), values.last().copied());
             accumulator.add(bucket.start, timestamps, values);
             ControlFlow::Continue(())
         });
-        // When Redis computes a bucket again, it skips no value. But NaN does not change the extremes of numbers.
-        let has_extremes = accumulator.has_samples && matches!(accumulator.state, State::Extremes { .. });
-        results.may_differ_in_redis |= has_skipped && !has_extremes;
+        // When Redis computes a bucket again, it skips no value.
+        results.may_differ_in_redis |= match accumulator.state {
+            State::First(_) => first.is_some_and(f64::is_nan),
+            State::Last(_) => last.is_some_and(f64::is_nan),
+            State::Extremes { .. } => has_skipped && !accumulator.has_samples,
+            _ => has_skipped,
+        };
         accumulator
     }
-}
-
-fn has_nan(bucket: &Range<u64>, samples: &Samples) -> bool {
-    samples.has_value(&(bucket.start..=bucket.end - 1), f64::is_nan)
 }
 
 impl RuleResults {

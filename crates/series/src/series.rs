@@ -5,7 +5,6 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
-use crate::rule::Numbers;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
@@ -124,11 +123,13 @@ impl Series {
         let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
             Some(newest) if sample.timestamp <= newest.timestamp => {
-                let numbers = self.upsert(sample, policy)?;
+                let old_values =
+                    Vec::from_iter(self.rules.iter().map(|rule| rule.closed_value(sample.timestamp, &self.samples)));
+                self.upsert(sample, policy)?;
                 self.set_ignore_base(self.ignore_base.map(|base| base.max(sample.timestamp)));
-                self.rules
-                    .iter_mut()
-                    .for_each(|rule| rule.after_upsert(sample.timestamp, numbers, &self.samples, &mut results));
+                for (rule, old_value) in self.rules.iter_mut().zip(old_values) {
+                    rule.after_upsert(sample.timestamp, old_value, &self.samples, &mut results);
+                }
             }
             _ => {
                 self.samples.push(sample);
@@ -141,14 +142,8 @@ impl Series {
     }
 
     /// Stores a sample at any timestamp. If the timestamp already has a value, the policy applies.
-    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Numbers, Error> {
-        let mut is_changed = !sample.value.is_nan();
-        self.samples.upsert(sample, |old| {
-            let new = canonical(policy.resolve(old, sample.value)?);
-            is_changed = new.to_bits() != canonical(old).to_bits();
-            Ok(new)
-        })?;
-        Ok(if is_changed { Numbers::Changed([sample.timestamp; 2]) } else { Numbers::Unchanged })
+    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
+        self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))
     }
 
     /// Returns false if a sample with this timestamp certainly gives no [`crate::Change`].
@@ -198,22 +193,13 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
-        let numbers = self.numbers_in(from, to);
+        let outer_values = |rule: &Rule| [from, to].map(|end| rule.closed_value(end, &self.samples));
+        let old_values = Vec::from_iter(self.rules.iter().map(outer_values));
         let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
-        for rule in &mut self.rules {
-            rule.after_delete(&(from..=to), old_newest.timestamp, numbers, &self.samples, &mut deleted.rules);
+        for (rule, old_values) in self.rules.iter_mut().zip(old_values) {
+            rule.after_delete(&(from..=to), old_newest.timestamp, old_values, &self.samples, &mut deleted.rules);
         }
         Ok(deleted)
-    }
-
-    /// Returns the numbers that a delete of this span would remove. The span includes both ends.
-    fn numbers_in(&self, from: u64, to: u64) -> Numbers {
-        if !self.samples.has_value(&(from..=to), |value| !value.is_nan()) {
-            return Numbers::Unchanged;
-        }
-        let mut finder = Finder::new(&self.samples);
-        let ends = [finder.number_from(from), finder.number_before(to + 1)];
-        Numbers::Changed(ends.map(|end| end.expect("the span has a number").timestamp))
     }
 
     /// Returns the timestamp of the newest sample before a timestamp.

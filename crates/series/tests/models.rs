@@ -9,7 +9,7 @@ use cairn_series::{
     DuplicatePolicy, Edit, Encoding, Error, Filter, Ignore, Labels, Query, RDB_VERSION, RdbWriter, Sample, Series,
     Settings, TIMESTAMP_MAX,
 };
-use support::{Stored, bits_of, fields_of, load, parts_of, rebuild};
+use support::{Stored, apply, bits_of, fields_of, load, parts_of, rebuild};
 
 struct Random(u64);
 
@@ -237,7 +237,7 @@ fn a_destination_has_each_closed_bucket_of_its_source() {
                 1..5 => add(&mut source, earlier, value),
                 _ => add(&mut source, newest + random.pick(&[1, 2, 9, 70]), value),
             };
-            changes.iter().for_each(|change| destination.apply(&change.edit).unwrap());
+            changes.iter().for_each(|change| apply(&mut destination, change));
 
             let mut expected = bits_of(&source, &aggregated(&[aggregator], buckets, false));
             let latest = source.rules()[0].latest();
@@ -343,50 +343,72 @@ fn corrections_drop_no_bucket_until_the_next_ones_close() {
     assert!(add_until_drop(&mut series, b"key", || 1.0) < 512);
 }
 
-#[test]
-fn nan_does_not_damage_a_closed_bucket() {
-    let edits = |name: &str, retention_ms, samples: &[(u64, f64)], value| {
-        let mut series = series_of(samples.iter().copied().chain([(30, 1.0)]));
-        series.alter(Settings { retention_ms, ..Settings::default() }).unwrap();
-        series.add_rule(b"d", Aggregator::from_name(name.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
-        let added = series.add(Sample { timestamp: 19, value }, DuplicatePolicy::Last);
-        let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
-        assert_eq!(results.may_differ_in_redis, name != "max" || value.is_nan());
-        Vec::from_iter(results.changes.into_iter().map(|change| change.edit))
-    };
-    for name in ["sum", "avg", "last", "twa"] {
-        assert_eq!(edits(name, 0, &[], f64::NAN), []);
-        assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
-        assert_eq!(edits(name, 15, &[(10, 5.0), (18, 3.0)], f64::NAN), []);
+/// Runs steps on a source with a rule, and returns the value of the bucket from 10 to 19 in the destination.
+/// `12=3` adds a sample, `12-15` deletes a span, `r=15` sets the retention, and `d=7` writes the bucket directly.
+fn bucket_after(aggregator: &str, steps: &str) -> Option<f64> {
+    let (mut source, mut destination) = (series_of([]), series_of([]));
+    source.add_rule(b"d", Aggregator::from_name(aggregator.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
+    for step in steps.split(' ') {
+        let (left, right) = step.split_once(['=', '-']).unwrap();
+        let changes = match left {
+            "r" => {
+                source.alter(Settings { retention_ms: right.parse().unwrap(), ..Settings::default() }).unwrap();
+                continue;
+            }
+            "d" => add(&mut destination, 10, right.parse().unwrap()),
+            _ if step.contains('=') => add(&mut source, left.parse().unwrap(), right.parse().unwrap()),
+            _ => source.delete(left.parse().unwrap(), right.parse().unwrap()).unwrap().rules.changes,
+        };
+        changes.iter().for_each(|change| apply(&mut destination, change));
     }
-    for name in ["count", "min", "max", "range"] {
-        assert_eq!(edits(name, 15, &[(10, 5.0)], f64::NAN), []);
-    }
-    assert_eq!(
-        edits("sum", 15, &[(5, 1.0), (18, f64::NAN)], 3.0),
-        [Edit::Upsert(Sample { timestamp: 10, value: 3.0 })]
-    );
-    let with_nan = [(10, 5.0), (18, f64::NAN)];
-    assert_eq!(edits("sum", 15, &with_nan, 3.0), []);
-    assert_eq!(edits("first", 15, &with_nan, 3.0), []);
-    for (name, value) in [("last", 3.0), ("max", 3.0), ("count", 1.0), ("countnan", 1.0)] {
-        assert_eq!(edits(name, 15, &with_nan, 3.0), [Edit::Upsert(Sample { timestamp: 10, value })], "{name}");
-    }
-    assert_eq!(edits("twa", 0, &[(18, f64::NAN), (19, 1.0)], f64::NAN), []);
-    let sum = Sample { timestamp: 10, value: 8.0 };
-    assert_eq!(edits("sum", 0, &[(10, 5.0), (18, f64::NAN)], 3.0), [Edit::Upsert(sum)]);
-    assert_eq!(edits("countnan", 0, &[(19, f64::NAN)], 3.0), [Edit::Delete(10..=10)]);
+    all_bits(&destination).iter().find(|it| it.0 == 10).map(|it| f64::from_bits(it.1))
 }
 
 #[test]
-fn a_closed_bucket_survives_a_deleted_or_computed_nan() {
-    let mut series = series_of([(16, f64::NAN), (17, 2.0), (18, f64::NAN), (19, f64::NAN), (22, 1.0), (30, 1.0)]);
-    series.add_rule(b"d", Aggregator::Sum, Buckets::new(10, 0).unwrap()).unwrap();
-    assert_eq!(series.delete(18, 18).unwrap().rules.changes, []);
-    let edits = series.delete(19, 25).unwrap().rules.changes.into_iter().map(|change| change.edit);
-    assert_eq!(Vec::from_iter(edits), [Edit::Delete(20..=20)]);
-    assert_eq!(series.delete(17, 17).unwrap().rules.changes[0].edit, Edit::Delete(10..=10));
+fn nan_does_not_damage_a_closed_bucket() {
+    for (aggregators, start, write) in [
+        ("sum avg first last twa count min max range", "d=7 30=1", "19=nan"),
+        ("sum avg first last twa count min max range", "r=15 10=5 30=1", "19=nan"),
+        ("sum avg last twa count", "r=15 10=5 18=3 30=1", "19=nan"),
+        ("sum first", "r=15 10=5 18=nan 30=1", "19=3"),
+        ("avg first var.p twa", "r=15 10=5 16=nan 18=5 30=5", "17=3"),
+        ("countnan", "r=15 10=nan 30=1", "19=3"),
+        ("twa", "r=20 5=1000 15=10 17=nan 18=10 30=10", "16=10"),
+        ("twa", "18=nan 19=1 30=1 d=7", "19=nan"),
+        ("sum", "d=145 30=1", "15=nan 16=3"),
+        ("sum count", "16=nan 17=2 18=nan 19=nan 22=1 30=1 d=7", "18-18 19-25"),
+    ] {
+        for aggregator in aggregators.split(' ') {
+            let expected = Some(bucket_after(aggregator, start).unwrap());
+            assert_eq!(bucket_after(aggregator, &format!("{start} {write}")), expected, "{aggregator} {start}");
+        }
+    }
+}
 
+#[test]
+fn a_write_corrects_a_closed_bucket_that_has_nan() {
+    for (aggregators, steps, expected) in [
+        ("sum", "10=5 18=nan 30=1 19=3", Some(8.0)),
+        ("sum", "r=15 5=1 18=nan 30=1 19=3", Some(3.0)),
+        ("sum", "r=15 10=nan 18=nan 30=1 19=3", Some(3.0)),
+        ("sum", "r=15 10=nan 17=5 18=nan 30=1 19=3", Some(8.0)),
+        ("sum count", "d=nan 18=nan 30=1 19=1", Some(1.0)),
+        ("last max", "r=15 10=2 18=nan 30=1 19=3", Some(3.0)),
+        ("count", "r=15 10=5 18=nan 30=1 19=3", Some(2.0)),
+        ("count", "10=5 11=5 18=nan 30=1 d=1 19=3", Some(3.0)),
+        ("countnan", "r=15 10=5 18=nan 30=1 19=3", Some(1.0)),
+        ("countnan", "19=nan 30=1 19=3", None),
+        ("sum count max twa", "16=nan 17=2 30=1 17-17", None),
+        ("twa", "5=nan 17=2 30=1 d=7 17-17", None),
+    ] {
+        for aggregator in aggregators.split(' ') {
+            assert_eq!(bucket_after(aggregator, steps), expected, "{aggregator} {steps}");
+        }
+    }
+}
+
+#[test]
+fn a_closed_bucket_survives_a_computed_nan() {
     let mut destination = series_of([(10, 5.0)]);
     destination.apply(&Edit::Upsert(Sample { timestamp: 10, value: f64::NAN })).unwrap();
     assert_eq!(destination.newest().unwrap().value, 5.0);
@@ -445,9 +467,11 @@ fn late_samples_do_not_prevent_drops() {
 
 #[test]
 fn a_rule_tells_if_redis_can_get_another_value() {
-    use Aggregator::{CountAll, CountNan, Max, Sum, TimeWeightedAverage};
+    use Aggregator::{CountAll, CountNan, First, Last, Max, Sum, TimeWeightedAverage};
     for (aggregator, differing) in [
         (Sum, &[12][..]),
+        (First, &[12]),
+        (Last, &[]),
         (CountAll, &[]),
         (Max, &[]),
         (CountNan, &[2, 12, 22, 32, 40]),
@@ -463,6 +487,17 @@ fn a_rule_tells_if_redis_can_get_another_value() {
             let Ok(Added::Stored(results)) = added else { panic!("{added:?}") };
             assert_eq!(results.may_differ_in_redis, differing.contains(&timestamp), "{aggregator:?} {timestamp}");
         }
+    }
+}
+
+#[test]
+fn a_late_nan_in_an_empty_bucket_may_differ_in_redis() {
+    for aggregator in Aggregator::ALL {
+        let mut series = series_of([(30, 1.0)]);
+        series.add_rule(b"other", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
+        let added = series.add(Sample { timestamp: 19, value: f64::NAN }, DuplicatePolicy::Block);
+        let skips_nan = !matches!(aggregator, Aggregator::CountNan | Aggregator::CountAll);
+        assert!(matches!(added, Ok(Added::Stored(it)) if it.may_differ_in_redis == skips_nan), "{aggregator:?}");
     }
 }
 

@@ -10,7 +10,7 @@ use cairn_series::{
     Added, Aggregation, Aggregator, BucketTimestamp, Buckets, Change, CompactionPolicy, Direction, DuplicatePolicy,
     Encoding, Error, Filter, Ignore, Labels, Member, Query, RDB_VERSION, Rows, Sample, Series, Settings, group,
 };
-use support::{Stored, bits_of, fields_of, load};
+use support::{Stored, apply, bits_of, fields_of, load};
 
 fn number<N: std::str::FromStr<Err: Debug>>(word: &str) -> N {
     word.parse().unwrap()
@@ -126,7 +126,7 @@ impl Keys {
     }
 
     fn apply(&mut self, changes: &[Change]) {
-        changes.iter().for_each(|change| self.get(&text(&change.destination)).apply(&change.edit).unwrap());
+        changes.iter().for_each(|change| apply(self.get(&text(&change.destination)), change));
     }
 
     fn reply_to_add(&mut self, added: Added, timestamp: &str) -> Vec<String> {

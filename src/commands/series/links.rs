@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_series::{Aggregator, Buckets, Change, Edit, RuleResults, Sample, Series};
+use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
 use super::copies::note_other_result;
 use super::operation::{LOG_BYTES, Operation};
@@ -115,7 +115,14 @@ fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> bool {
 
 /// Returns true if `destination` names `key` as its source. The caller has locked its slot.
 fn is_destination(cx: &mut Cx<'_>, key: &[u8], destination: &[u8]) -> bool {
-    cx.engine().may_link(key, destination) && peek(cx, destination).is_some_and(|series| series.source() == Some(key))
+    linked_destination(cx, key, destination).is_some()
+}
+
+fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) -> Option<&'a Series> {
+    if !cx.engine().may_link(key, destination) {
+        return None;
+    }
+    peek(cx, destination).filter(|series| series.source() == Some(key))
 }
 
 /// Returns the log space that the rules of a series need for one sample.
@@ -128,17 +135,19 @@ pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults
     if results.may_differ_in_redis {
         note_other_result(cx);
     }
-    for Change { destination, edit } in results.changes {
-        if is_destination(cx, source, &destination) {
+    for change in results.changes {
+        let destination = &change.destination;
+        if let Some(series) = linked_destination(cx, source, destination) {
+            let Some(edit) = change.edit_for(series) else { continue };
             let has_event = matches!(edit, Edit::Close(_));
-            Operation::Apply(edit).run(cx, &destination)?;
-            note_linked_write(cx, source, &destination);
+            Operation::Apply(edit).run(cx, destination)?;
+            note_linked_write(cx, source, destination);
             if has_event {
-                cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", &destination);
+                cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", destination);
             }
-        } else if cx.engine().may_link(source, &destination) && !cx.keyspace.exists(&destination) {
+        } else if cx.engine().may_link(source, destination) && !cx.keyspace.exists(destination) {
             // With `import-mode`, an expired key stays until it is written. A replica would apply the change to it.
-            cx.keyspace.remove(&destination);
+            cx.keyspace.remove(destination);
         }
     }
     Ok(())

@@ -57,11 +57,6 @@ impl Samples {
         self.oldest_stored_timestamp().is_some_and(|oldest| oldest < self.floor)
     }
 
-    /// Returns true if a stored sample at or after the timestamp has expired.
-    pub(crate) fn has_expired_from(&self, timestamp: u64) -> bool {
-        timestamp < self.floor && self.count_before(timestamp) < self.count_before(self.floor)
-    }
-
     /// Returns the span of the samples that have not expired. Decodes at most one block.
     pub(crate) fn span(&self) -> Option<RangeInclusive<u64>> {
         let first =
@@ -125,14 +120,6 @@ impl Samples {
             sample_count: self.tail.len(),
             byte_count: size_of_val(&self.tail[..]),
         }])
-    }
-
-    /// Returns true if a value in the span passes the test.
-    pub(crate) fn has_value(&self, span: &RangeInclusive<u64>, test: impl Fn(f64) -> bool) -> bool {
-        let found = self.scan(span, Direction::Forward, |_, values| {
-            if values.iter().copied().any(&test) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
-        found.is_break()
     }
 
     /// Gives the samples of a span to `visit`, one chunk at a time, until `visit` breaks.

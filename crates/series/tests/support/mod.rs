@@ -1,7 +1,7 @@
 //! Stored forms as lists of fields.
 #![allow(dead_code, reason = "each test program uses a part")]
 
-use cairn_series::{Error, Field, Query, RdbWriter, Series, Source};
+use cairn_series::{Change, Error, Field, Query, RdbWriter, Series, Source};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stored {
@@ -59,5 +59,11 @@ impl Source for Fields<'_> {
 
     fn text(&mut self) -> Result<Vec<u8>, Error> {
         if let Some(Stored::Text(text)) = self.0.next() { Ok(text.clone()) } else { Err(Error::Invalid) }
+    }
+}
+
+pub fn apply(destination: &mut Series, change: &Change) {
+    if let Some(edit) = change.edit_for(destination) {
+        destination.apply(&edit).unwrap();
     }
 }
