@@ -99,6 +99,18 @@ def compare_replica(primary, replica, random):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+def compare_replaced_destination(primary, replica):
+    """RENAME replaces a destination. Only Redis keeps its rule, so the replica needs a full sync."""
+    follow(replica, primary)
+    lines = """FLUSHALL; TS.CREATE s; TS.CREATE a; TS.CREATE b; TS.CREATERULE s a AGGREGATION sum 3; TS.ADD s 110 1
+        TS.CREATERULE s b AGGREGATION max 7; RENAME b a; TS.ADD s 180 2; RENAME a b; TS.ADD s 200 3"""
+    for line in re.split("[;\n]", lines):
+        primary.client(*line.split())
+        assert primary.client("WAIT", 1, 30_000) == b"1", (line, replica.log())
+    assert is_same(*(it.client.raw("TS.RANGE", "b", "-", "+") for it in (primary, replica)))
+    replica.client("REPLICAOF", "NO", "ONE")
+
+
 def compare_deletes_on_replica(primary, replica, random):
     """Deletes the newest samples of series with rules. If Redis would get another result, it needs a full sync."""
     follow(replica, primary)
@@ -123,6 +135,8 @@ def compare_corrections_on_replica(primary, replica):
     follow(replica, primary)
     for aggregator, change in (
         ("max", "TS.ADD s 12 1"),
+        ("last", "TS.ADD s 14 1"),
+        ("first", "TS.ADD s 20 1"),
         ("sum", "TS.ADD s 22 1"),
         ("count", "TS.DEL s 13 13"),
         ("twa", "TS.MADD s 2 5"),
@@ -242,6 +256,7 @@ def main():
         for pair in ((redis, cairn), (cairn, redis)):
             compare_returned_samples_on_replica(*pair)
             compare_corrections_on_replica(*pair)
+            compare_replaced_destination(*pair)
             compare_ignored_buckets(*pair, random)
         check_refused_sample(redis, cairn)
     print("ok  rules on replicas\n4 passed, 0 failed")
