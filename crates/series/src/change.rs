@@ -30,7 +30,7 @@ pub enum Edit {
 /// A new value for a closed bucket that Redis computes wrongly, because it skips no sample.
 ///
 /// The stored value can include samples that the source no longer shows. Redis then usually keeps it, because it
-/// computes NaN. So a correction replaces the stored value only if the source gave that value before the write.
+/// computes NaN. So a correction compares the stored value with the value that the source gave before the write.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Correction {
     pub(crate) aggregator: Aggregator,
@@ -66,6 +66,8 @@ impl Correction {
                 let hidden_count = (stored - self.old.unwrap_or(0.0)).max(0.0);
                 Some(hidden_count + self.new.unwrap_or(0.0)).filter(|count| *count > 0.0)
             }
+            // A delete has left only NaN. Redis does not keep the stored value either.
+            (_, Aggregator::Min | Aggregator::Max | Aggregator::Range) if self.old.is_some() => self.new,
             (Some(_), _) if stored != self.old => stored,
             _ => self.new,
         };

@@ -119,7 +119,7 @@ impl Rule {
             self.delete_buckets(first.max(open + 1)..old_open, results);
             self.reopen(samples, results);
         }
-        // As in Redis, the deletes come last. The order decides with which sample IGNORE compares.
+        // As in Redis, the deletes of empty buckets come last. The order decides with which sample IGNORE compares.
         results.changes[first_change..].sort_by_key(|change| matches!(change.action, Action::Edit(Edit::Delete(_))));
     }
 
@@ -145,7 +145,7 @@ impl Rule {
         };
     }
 
-    /// Gives a closed bucket its current value.
+    /// Gives a closed bucket its current value. If Redis computes the same value, it replaces any stored one.
     fn recompute(&self, bucket: &Range<u64>, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
         let mut of_bucket = RuleResults::default();
         let new = self.compute(bucket, samples, &mut of_bucket);
@@ -163,12 +163,11 @@ impl Rule {
 
     /// Returns true if expired samples can affect the new value of a bucket, even if they did not affect the old one.
     fn needs_expired_samples(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
-        samples.has_expired()
-            && match self.accumulator.state {
-                State::Count(_) | State::Sum(_) | State::Last(_) => false,
-                State::Curve(_) => Finder::new(samples).number_before(bucket.start).is_none(),
-                _ => bucket.start < samples.floor(),
-            }
+        match self.accumulator.state {
+            State::Count(_) | State::Sum(_) | State::Last(_) => false,
+            State::Curve(_) => samples.has_expired() && Finder::new(samples).number_before(bucket.start).is_none(),
+            _ => samples.has_expired_from(bucket.start),
+        }
     }
 
     /// Returns the value of a closed bucket, or `None` if it has no usable sample.

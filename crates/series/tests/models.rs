@@ -397,6 +397,10 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
         ("count", "r=15 10=5 18=nan 30=1 19=3", Some(2.0)),
         ("count", "10=5 11=5 18=nan 30=1 d=1 19=3", Some(3.0)),
         ("countnan", "r=15 10=5 18=nan 30=1 19=3", Some(1.0)),
+        ("avg", "r=15 5=1 16=2 18=nan 30=1 19=4", Some(3.0)),
+        ("sum avg last twa count max", "30=1 19=nan", None),
+        ("sum", "6=nan 7=2 9=nan 12=1 30=1 9-15", None),
+        ("min max range", "12=1 18=nan 30=1 d=7 10-12", None),
         ("countnan", "19=nan 30=1 19=3", None),
         ("sum count max twa", "16=nan 17=2 30=1 17-17", None),
         ("twa", "5=nan 17=2 30=1 d=7 17-17", None),
@@ -491,9 +495,10 @@ fn a_rule_tells_if_redis_can_get_another_value() {
 }
 
 #[test]
-fn a_late_nan_in_an_empty_bucket_may_differ_in_redis() {
+fn a_late_nan_in_an_expired_bucket_may_differ_in_redis() {
     for aggregator in Aggregator::ALL {
-        let mut series = series_of([(30, 1.0)]);
+        let mut series = series_of([(10, 5.0), (30, 1.0)]);
+        series.alter(Settings { retention_ms: 15, ..Settings::default() }).unwrap();
         series.add_rule(b"other", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
         let added = series.add(Sample { timestamp: 19, value: f64::NAN }, DuplicatePolicy::Block);
         let skips_nan = !matches!(aggregator, Aggregator::CountNan | Aggregator::CountAll);

@@ -88,7 +88,8 @@ impl Links {
 
     /// Gives the linked keys the new name of a series.
     pub fn follow_rename(&self, cx: &mut Cx<'_>, from: &[u8], to: &[u8]) -> CommandResult {
-        // Redis keeps a rule for the replaced key, so it can have several rules for one destination. It renames only one.
+        // Redis keeps a rule for the replaced key, so it can have several rules for one destination.
+        // If that destination is renamed, only one of these rules gets the new name there.
         let rules = self.source.as_ref().and_then(|source| peek(cx, source)).map_or(&[][..], Series::rules);
         if rules.iter().filter(|rule| [from, to].contains(&rule.destination())).count() > 1 {
             note_other_result(cx);

@@ -57,6 +57,11 @@ impl Samples {
         self.oldest_stored_timestamp().is_some_and(|oldest| oldest < self.floor)
     }
 
+    /// Returns true if a stored sample at or after the timestamp has expired.
+    pub(crate) fn has_expired_from(&self, timestamp: u64) -> bool {
+        timestamp < self.floor && self.count_before(timestamp) < self.count_before(self.floor)
+    }
+
     /// Returns the span of the samples that have not expired. Decodes at most one block.
     pub(crate) fn span(&self) -> Option<RangeInclusive<u64>> {
         let first =
