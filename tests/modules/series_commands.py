@@ -88,6 +88,7 @@ def compare_replica(primary, replica, random):
     """Deletes, renames and copies the keys of rules."""
     follow(replica, primary)
     for _ in range(100):
+        sync_count = primary.client.info("sync_full")
         lines = ["FLUSHALL", *(change_links(random, time) for time in range(0, 400, 10))]
         for line in lines:
             primary.client.raw(*line.split())
@@ -95,6 +96,10 @@ def compare_replica(primary, replica, random):
         for key in "abcde":
             expected, found = (it.client.raw("TS.RANGE", key, "-", "+") for it in (primary, replica))
             assert is_same(expected, found), (lines, key, expected, found)
+        if primary.client.info("sync_full") != sync_count:
+            # Cairn doubles its pause before each further sync. A new link begins with the shortest pause.
+            replica.client("REPLICAOF", "NO", "ONE")
+            follow(replica, primary)
     assert "CRITICAL" not in replica.log(), replica.log()
     replica.client("REPLICAOF", "NO", "ONE")
 
