@@ -126,18 +126,22 @@ fn read_long_header(
     too_big: ProtocolError,
     invalid: ProtocolError,
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
+    let Some(end) = header_end(input, too_big)? else { return Ok(None) };
+    match parse_i64(&input[1..end]) {
+        Some(value) => Ok(Some((value, end + 2))),
+        None => Err(invalid),
+    }
+}
+
+/// Returns the position of the `\r` that ends a header line, or `Ok(None)` if the line is incomplete.
+#[inline]
+fn header_end(input: &[u8], too_big: ProtocolError) -> Result<Option<usize>, ProtocolError> {
     let searched = &input[..input.len().min(INLINE_BYTES_MAX + 1)];
     let Some(end) = memchr::memchr(b'\r', searched) else {
         return if input.len() > INLINE_BYTES_MAX { Err(too_big) } else { Ok(None) };
     };
     // Wait for the byte after `\r`. Like Redis, do not check that it is `\n`.
-    if end + 2 > input.len() {
-        return Ok(None);
-    }
-    match parse_i64(&input[1..end]) {
-        Some(value) => Ok(Some((value, end + 2))),
-        None => Err(invalid),
-    }
+    Ok((end + 2 <= input.len()).then_some(end))
 }
 
 #[inline(always)]
@@ -240,15 +244,14 @@ fn read_bulk(input: &[u8], at: usize, limits: RequestLimits) -> Result<(usize, u
     match rest.first() {
         None => return Err(Parsed::Incomplete { needed: at + 1, argument_at: 0 }),
         Some(b'$') => {}
-        Some(_) if memchr::memchr(b'\r', &rest[..rest.len().min(INLINE_BYTES_MAX + 1)]).is_none() => {
+        Some(&other) => {
             // Like Redis, find the end of the line before checking the first byte.
-            return Err(if rest.len() > INLINE_BYTES_MAX {
-                Parsed::Malformed(ProtocolError::BulkHeaderTooBig)
-            } else {
-                Parsed::Incomplete { needed: input.len() + 1, argument_at: 0 }
+            return Err(match header_end(rest, ProtocolError::BulkHeaderTooBig) {
+                Ok(Some(_)) => Parsed::Malformed(ProtocolError::ExpectedDollar(other)),
+                Ok(None) => Parsed::Incomplete { needed: input.len() + 1, argument_at: 0 },
+                Err(error) => Parsed::Malformed(error),
             });
         }
-        Some(&other) => return Err(Parsed::Malformed(ProtocolError::ExpectedDollar(other))),
     }
     let (length, used) = match read_header(rest, ProtocolError::BulkHeaderTooBig, ProtocolError::BulkLength) {
         Ok(Some(header)) => header,
@@ -349,6 +352,7 @@ mod tests {
         assert_eq!(malformed(b"*1\r\n$-1\r\n"), ProtocolError::BulkLength);
         assert_eq!(malformed(b"*1\r\n$536870913\r\n"), ProtocolError::BulkLength);
         assert_eq!(malformed(b"*1\r\nfoo\r\n"), ProtocolError::ExpectedDollar(b'f'));
+        assert_eq!(read(b"*1\r\nfoo\r").0, Parsed::Incomplete { needed: 9, argument_at: 0 });
         assert_eq!(malformed(b"GET \"k\r\n"), ProtocolError::UnbalancedQuotes);
         assert_eq!(malformed(&[b'a'; INLINE_BYTES_MAX + 1]), ProtocolError::InlineTooBig);
         let limits = RequestLimits { authenticated: false, ..LIMITS };
