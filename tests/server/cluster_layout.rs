@@ -68,6 +68,17 @@ fn create_refuses_unusable_nodes_and_changes_nothing() {
 }
 
 #[test]
+fn a_node_that_is_listed_twice_is_refused_without_waiting_for_the_turn() {
+    let nodes = [start_node()];
+    let alias = format!("localhost:{}", nodes[0].port());
+    let mut earlier = nodes[0].client();
+    for command in ["create", "shrink"] {
+        assert_eq!(earlier.run(&format!("CLIENT SETNAME cairn-cluster-{command}")), Reply::ok());
+        assert_fails(&[command, &shard(&nodes), &alias], "are the same node");
+    }
+}
+
+#[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn a_command_waits_for_an_earlier_command() {
     let nodes = [start_node()];

@@ -50,6 +50,8 @@ fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> 
         let taken = turn.take();
         let survey = Survey::read(arguments);
         history.note_state(survey.fingerprint());
+        // With two connections to one node, the command could wait for itself.
+        let taken = survey.require_distinct().and(taken);
         let steps = match (taken, choose(&survey)) {
             (Err(obstacle @ (Obstacle::OtherCommand | Obstacle::Shrinking)), _) => Err(obstacle),
             (Ok(()), Ok(steps)) if steps.is_empty() => return Ok(()),

@@ -93,6 +93,11 @@ impl Survey {
         if let Some(obstacle) = obstacles.min_by_key(|obstacle| !obstacle.is_final()) {
             return Err(obstacle.clone());
         }
+        self.require_distinct()
+    }
+
+    /// Checks that no node has answered for two listed addresses.
+    pub fn require_distinct(&self) -> Result<(), Obstacle> {
         for (at, node) in self.nodes.iter().enumerate() {
             if let Some(same) = self.nodes[..at].iter().find(|earlier| earlier.own.id == node.own.id) {
                 return Err(Obstacle::ListedTwice(same.address.clone(), node.address.clone()));
