@@ -36,9 +36,8 @@ CF.COUNT cuckoo:@ 1; CMS.QUERY cms:@ a; TOPK.LIST top:@ WITHCOUNT; TDIGEST.MAX d
 TS.RANGE sums:@ - + LATEST; TS.GET count:@"""
 QUERIES = """FT.SEARCH hashes @n:[2,9] LIMIT 0 0; FT.SEARCH hashes word3 LIMIT 0 0; FT.SEARCH documents * LIMIT 0 0
 TS.MRANGE - + AGGREGATION max 500 FILTER all=1 GROUPBY kind REDUCE sum"""
-# Beside `_ft.*`: the subcommands of FT.CONFIG, which Cairn takes as arguments, and commands for Redis Enterprise.
-NOT_LISTED = {f"ft.config|{name}" for name in ("get", "help", "set")}
-NOT_LISTED |= {"search.clusterinfo", "search.clusterset", "timeseries.clusterset"}
+# Beside `_ft.*`: the commands for Redis Enterprise.
+NOT_LISTED = {"search.clusterinfo", "search.clusterset", "timeseries.clusterset"}
 COUNT = ("FT.SEARCH", "hashes", "@n:[2,9]", "LIMIT", 0, 0)
 # Each of three shards has one of these.
 TAGS = ("{b}", "{c}", "{a}")

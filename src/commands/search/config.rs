@@ -22,36 +22,39 @@ const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FOR
     MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX WORKERS";
 const UNLIMITED: u64 = i64::MAX as u64;
 
-/// FT.CONFIG GET | HELP option, FT.CONFIG SET option value
-pub fn config(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let is_named = |name: &str| args[2].eq_ignore_ascii_case(name.as_bytes());
-    match (&args[1].to_ascii_uppercase()[..], &args[3..]) {
-        (b"SET", &[value]) => match OPTIONS.iter().find(|(name, ..)| is_named(name)) {
-            Some((name, directive, _)) => {
-                let unlimited = UNLIMITED.to_string();
-                let value = if *name == "MAXSEARCHRESULTS" && value == b"-1" { unlimited.as_bytes() } else { value };
-                return server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), value]);
-            }
-            None if WITHOUT_EFFECT.split(' ').any(is_named) => cx.reply.ok(),
-            None => return Err(ReplyError::new("Invalid option")),
-        },
-        (b"GET" | b"HELP", []) => {
-            let rows: Vec<&Row> = OPTIONS.iter().filter(|(name, ..)| args[2] == b"*" || is_named(name)).collect();
-            let (settings, is_resp2) = (Settings::of(cx.config()), cx.reply.protocol == Protocol::Resp2);
-            if is_resp2 {
-                cx.reply.array(rows.len())
-            } else {
-                cx.reply.map(rows.len())
-            }
-            for (name, _, value) in rows {
-                if is_resp2 {
-                    cx.reply.array(2);
-                }
-                cx.reply.simple(name);
-                cx.reply.bulk_text(&value(settings));
-            }
+/// FT.CONFIG GET | HELP option
+pub fn config_get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let is_selected = |name: &str| args[2] == b"*" || args[2].eq_ignore_ascii_case(name.as_bytes());
+    let rows: Vec<&Row> = OPTIONS.iter().filter(|(name, ..)| is_selected(name)).collect();
+    let (settings, is_resp2) = (Settings::of(cx.config()), cx.reply.protocol == Protocol::Resp2);
+    if is_resp2 {
+        cx.reply.array(rows.len())
+    } else {
+        cx.reply.map(rows.len())
+    }
+    for (name, _, value) in rows {
+        if is_resp2 {
+            cx.reply.array(2);
         }
-        _ => return Err(ReplyError::Syntax),
+        cx.reply.simple(name);
+        cx.reply.bulk_text(&value(settings));
     }
     Ok(())
+}
+
+/// FT.CONFIG SET option value
+pub fn config_set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (is_named, value) = (|name: &str| args[2].eq_ignore_ascii_case(name.as_bytes()), args[3]);
+    match OPTIONS.iter().find(|(name, ..)| is_named(name)) {
+        Some((name, directive, _)) => {
+            let unlimited = UNLIMITED.to_string();
+            let value = if *name == "MAXSEARCHRESULTS" && value == b"-1" { unlimited.as_bytes() } else { value };
+            server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), value])
+        }
+        None if WITHOUT_EFFECT.split(' ').any(is_named) => {
+            cx.reply.ok();
+            Ok(())
+        }
+        None => Err(ReplyError::new("Invalid option")),
+    }
 }

@@ -165,10 +165,23 @@ pub static ROWS: &[CommandSpec] = &[
         word("add", "ADD"),
         FIELD.multiple(),
     ]),
-    row("ft.config", -3, ADMIN | NOSCRIPT, search::config)
-        .doc("1.0.0", "Reads or sets a directive of the indexes.", "O(1)")
+    container("ft.config", ADMIN | NOSCRIPT, category::SEARCH)
+        .doc("1.0.0", "Commands for the directives of the indexes.", "O(1)")
         .deprecated("8.0.0", "`CONFIG GET` and `CONFIG SET`")
-        .args(&[string("subcommand"), string("option"), string("value").optional()]),
+        .subcommands(&[
+            row("get", 3, ADMIN | NOSCRIPT, search::config_get)
+                .doc("1.0.0", "Returns a directive of the indexes.", "O(1)")
+                .deprecated("8.0.0", "`CONFIG GET`")
+                .args(&[string("option")]),
+            row("help", 3, ADMIN | NOSCRIPT, search::config_get)
+                .doc("1.0.0", "Does the same as FT.CONFIG GET.", "O(1)")
+                .deprecated("8.0.0", "`CONFIG GET`")
+                .args(&[string("option")]),
+            row("set", 4, ADMIN | NOSCRIPT, search::config_set)
+                .doc("1.0.0", "Sets a directive of the indexes.", "O(1)")
+                .deprecated("8.0.0", "`CONFIG SET`")
+                .args(&[string("option"), string("value")]),
+        ]),
     row("ft.create", -4, ADDS, search::create)
         .doc("1.0.0", "Creates an index of hashes or JSON documents.", FILLS)
         .args(&[
