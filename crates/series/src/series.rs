@@ -123,6 +123,12 @@ impl Series {
         let mut results = RuleResults { may_differ_in_redis, ..RuleResults::default() };
         match self.newest() {
             Some(newest) if sample.timestamp <= newest.timestamp => {
+                // Refuse a duplicate before the rules read their whole buckets.
+                if !self.rules.is_empty()
+                    && let Some(old) = self.samples.stored_value(sample.timestamp)
+                {
+                    policy.resolve(old, sample.value)?;
+                }
                 let old_values =
                     Vec::from_iter(self.rules.iter().map(|rule| rule.closed_value(sample.timestamp, &self.samples)));
                 self.upsert(sample, policy)?;
