@@ -145,14 +145,24 @@ impl Rule {
         };
     }
 
+    /// Replaces the state of the open bucket if Redis has computed it with samples that the aggregator skips.
+    pub(crate) fn correct_open_bucket(&mut self, samples: &Samples) {
+        let Some(open) = &self.open else { return };
+        let mut results = RuleResults::default();
+        let accumulator = self.accumulate(open, samples, &mut results);
+        if results.may_differ_in_redis {
+            self.accumulator = accumulator;
+        }
+    }
+
     /// Gives a closed bucket its current value. If Redis computes the same value, it replaces any stored one.
     fn recompute(&self, bucket: &Range<u64>, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
         let mut of_bucket = RuleResults::default();
         let new = self.compute(bucket, samples, &mut of_bucket);
         results.may_differ_in_redis |= of_bucket.may_differ_in_redis;
-        let has_samples =
-            || Finder::new(samples).before(bucket.end, |_| true).is_some_and(|it| it.timestamp >= bucket.start);
-        let action = if of_bucket.may_differ_in_redis && has_samples() {
+        let is_empty =
+            || Finder::new(samples).before(bucket.end, |_| true).is_none_or(|it| it.timestamp < bucket.start);
+        let action = if of_bucket.may_differ_in_redis && !is_empty() {
             let old = old.filter(|_| !self.needs_expired_samples(bucket, samples));
             Action::Correct(Correction { aggregator: self.aggregator(), timestamp: bucket.start, old, new })
         } else {

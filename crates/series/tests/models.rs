@@ -412,6 +412,29 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
 }
 
 #[test]
+fn an_open_bucket_that_redis_has_computed_with_skipped_samples_is_corrected_at_the_load() {
+    for (aggregator, samples, state_in_redis, expected) in [
+        (Aggregator::Average, &[(19, f64::NAN), (10, 6.0)][..], &[f64::NAN, 2.0][..], Some(6.0)),
+        (Aggregator::CountNan, &[(12, 1.0), (10, f64::NAN)], &[2.0], Some(1.0)),
+        (Aggregator::CountNan, &[(19, 1.0)], &[1.0], None),
+    ] {
+        let mut source = series_of([]);
+        source.add_rule(b"d", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
+        samples.iter().for_each(|it| _ = add(&mut source, it.0, it.1));
+        let mut fields = fields_of(&source, b"key");
+        let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
+        fields[flag] = Stored::Integer(0);
+        for (field, value) in fields[flag + 1..].iter_mut().zip(state_in_redis) {
+            *field = Stored::Double(value.to_bits());
+        }
+
+        let (mut loaded, mut destination) = (load(&fields, RDB_VERSION).unwrap(), series_of([]));
+        add(&mut loaded, 25, 1.0).iter().for_each(|change| apply(&mut destination, change));
+        assert_eq!(destination.newest().map(|bucket| bucket.value), expected, "{aggregator:?} {samples:?}");
+    }
+}
+
+#[test]
 fn a_closed_bucket_survives_a_computed_nan() {
     let mut destination = series_of([(10, 5.0)]);
     destination.apply(&Edit::Upsert(Sample { timestamp: 10, value: f64::NAN })).unwrap();

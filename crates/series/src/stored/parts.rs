@@ -40,7 +40,7 @@ impl Series {
     pub fn from_head(head: &[u8]) -> Result<Self, Error> {
         let mut head = Head { rest: head };
         check(take(&mut head.rest)? == [VERSION])?;
-        let (series, mut loader) = (read_description(&mut head, DESCRIPTION_VERSION)?, Loader::default());
+        let (series, mut loader) = (read_description(&mut head, DESCRIPTION_VERSION)?.series, Loader::default());
         let count = head.integer()?;
         check(count <= TAIL_MAX as u64)?;
         for _ in 0..count {

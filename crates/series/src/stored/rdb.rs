@@ -109,14 +109,19 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let (series, mut loader) = (read_description(source, version)?, Loader::default());
+        let (Description { series, unmarked_rules }, mut loader) =
+            (read_description(source, version)?, Loader::default());
         for _ in 0..source.integer()? {
             match series.settings.encoding {
                 Encoding::Compressed => gorilla::read(source, &mut loader)?,
                 Encoding::Uncompressed => read_plain(source, &mut loader)?,
             }
         }
-        Ok(series.with_samples(loader.finish()))
+        let mut series = series.with_samples(loader.finish());
+        for index in unmarked_rules {
+            series.rules[index].correct_open_bucket(&series.samples);
+        }
+        Ok(series)
     }
 }
 
@@ -141,8 +146,14 @@ pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'
     rules.iter().for_each(|rule| rules::write(rule, out));
 }
 
-/// Returns a series without samples.
-pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<Series, Error> {
+pub(super) struct Description {
+    /// The series without its samples.
+    pub(super) series: Series,
+    /// Indexes of the rules whose open bucket Redis has not marked as used. Cairn writes no such rule.
+    unmarked_rules: Vec<usize>,
+}
+
+pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<Description, Error> {
     let [retention_ms, chunk_bytes, encoding, newest_timestamp] = read_integers(source)?;
     source.double()?;
     let [sample_count, policy] = read_integers(source)?;
@@ -167,11 +178,14 @@ pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<
     })?;
     series.ignore_base = Some(newest_timestamp);
     series.set_source(source_key.as_deref());
+    let mut unmarked_rules = Vec::new();
     for _ in 0..source.integer()? {
-        series.rules.push(rules::read(source, version, (sample_count > 0).then_some(newest_timestamp))?);
+        let (rule, is_unmarked) = rules::read(source, version, (sample_count > 0).then_some(newest_timestamp))?;
+        unmarked_rules.extend(is_unmarked.then_some(series.rules.len()));
+        series.rules.push(rule);
     }
     series.rules.shrink_to_fit();
-    Ok(series)
+    Ok(Description { series, unmarked_rules })
 }
 
 fn write_plain(timestamps: &[u64], values: &[f64], bytes_min: usize, out: Out<'_>) {

@@ -57,8 +57,9 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
     }
 }
 
-/// Reads a rule. `newest` is the highest timestamp of the source, if the source has samples.
-pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -> Result<Rule, Error> {
+/// Returns a rule, and true if its open bucket has a state that Redis has computed again but has not marked as used.
+/// `newest` is the highest timestamp of the source, if the source has samples.
+pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -> Result<(Rule, bool), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
     check(start <= TIMESTAMP_MAX || start == NOT_OPEN)?;
@@ -82,7 +83,8 @@ pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -
             rule.accumulator.state = state;
         }
     }
-    Ok(rule)
+    let is_unmarked = rule.accumulator.has_samples && (start == NOT_OPEN || !has_flag);
+    Ok((rule, is_unmarked))
 }
 
 /// Returns a state of the same kind as `kind`, and true if its numbers prove that the bucket has samples.
