@@ -24,8 +24,9 @@ impl Curve {
     }
 
     /// Returns the curve of the next bucket. As in Redis, a bucket with only NaN interrupts the curve.
+    /// So does a bucket that Redis has stored with NaN as its last sample.
     pub(crate) fn continued(&self) -> Self {
-        Self::after(self.previous.filter(|_| self.count > 0))
+        Self::after(self.previous.filter(|previous| self.count > 0 && !previous.value.is_nan()))
     }
 
     #[inline]

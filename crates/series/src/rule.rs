@@ -148,6 +148,10 @@ impl Rule {
     /// Replaces the state of the open bucket if Redis has computed it with samples that the aggregator skips.
     pub(crate) fn correct_open_bucket(&mut self, samples: &Samples) {
         let Some(open) = &self.open else { return };
+        // The state can include samples that have expired since. Only a NaN is worse than their loss.
+        if open.start < samples.floor() && !self.accumulator.value(open.end, None).is_nan() {
+            return;
+        }
         let mut results = RuleResults::default();
         let accumulator = self.accumulate(open, samples, &mut results);
         if results.may_differ_in_redis {

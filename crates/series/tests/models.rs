@@ -411,27 +411,59 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
     }
 }
 
+/// Returns the buckets that a rule writes after a load. `as_in_redis` replaces the fields from the flag of the rule on.
+fn buckets_after_load(
+    (aggregator, retention_ms): (Aggregator, u64),
+    before: &[(u64, f64)],
+    as_in_redis: &[Stored],
+    after: &[(u64, f64)],
+) -> Vec<(u64, f64)> {
+    let mut source = Series::new(Settings { retention_ms, ..Settings::default() }).unwrap();
+    source.add_rule(b"d", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
+    before.iter().for_each(|it| _ = add(&mut source, it.0, it.1));
+    let mut fields = fields_of(&source, b"key");
+    let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
+    fields[flag..][..as_in_redis.len()].clone_from_slice(as_in_redis);
+
+    let (mut loaded, mut destination) = (load(&fields, RDB_VERSION).unwrap(), series_of([]));
+    after.iter().flat_map(|it| add(&mut loaded, it.0, it.1)).for_each(|change| apply(&mut destination, &change));
+    all_bits(&destination).iter().map(|it| (it.0, f64::from_bits(it.1))).collect()
+}
+
+fn double(value: f64) -> Stored {
+    Stored::Double(value.to_bits())
+}
+
 #[test]
 fn an_open_bucket_that_redis_has_computed_with_skipped_samples_is_corrected_at_the_load() {
-    for (aggregator, samples, state_in_redis, expected) in [
-        (Aggregator::Average, &[(19, f64::NAN), (10, 6.0)][..], &[f64::NAN, 2.0][..], Some(6.0)),
-        (Aggregator::CountNan, &[(12, 1.0), (10, f64::NAN)], &[2.0], Some(1.0)),
-        (Aggregator::CountNan, &[(19, 1.0)], &[1.0], None),
+    use Aggregator::{Average, CountNan, Sum};
+    const NAN: f64 = f64::NAN;
+    for (rule, before, state, expected) in [
+        ((Average, 0), &[(19, NAN), (10, 6.0)][..], &[NAN, 2.0][..], &[(10, 6.0)][..]),
+        ((Average, 3), &[(19, NAN), (18, 6.0)], &[NAN, 2.0], &[(10, 6.0)]),
+        ((CountNan, 0), &[(12, 1.0), (10, NAN)], &[2.0], &[(10, 1.0)]),
+        ((CountNan, 0), &[(19, 1.0)], &[1.0], &[]),
+        // This state is right, and its only number has expired.
+        ((Sum, 3), &[(12, NAN), (12, 6.0), (19, NAN)], &[6.0], &[(10, 6.0)]),
     ] {
-        let mut source = series_of([]);
-        source.add_rule(b"d", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
-        samples.iter().for_each(|it| _ = add(&mut source, it.0, it.1));
-        let mut fields = fields_of(&source, b"key");
-        let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
-        fields[flag] = Stored::Integer(0);
-        for (field, value) in fields[flag + 1..].iter_mut().zip(state_in_redis) {
-            *field = Stored::Double(value.to_bits());
-        }
-
-        let (mut loaded, mut destination) = (load(&fields, RDB_VERSION).unwrap(), series_of([]));
-        add(&mut loaded, 25, 1.0).iter().for_each(|change| apply(&mut destination, change));
-        assert_eq!(destination.newest().map(|bucket| bucket.value), expected, "{aggregator:?} {samples:?}");
+        let fields = Vec::from_iter([Stored::Integer(0)].into_iter().chain(state.iter().copied().map(double)));
+        assert_eq!(buckets_after_load(rule, before, &fields, &[(25, 1.0)]), expected, "{rule:?} {before:?}");
     }
+}
+
+#[test]
+fn an_empty_bucket_that_redis_has_marked_as_used_gets_no_average_or_variance() {
+    for aggregator in [Aggregator::Average, Aggregator::PopulationVariance] {
+        assert_eq!(buckets_after_load((aggregator, 0), &[(18, f64::NAN)], &[Stored::Integer(1)], &[(22, 2.0)]), []);
+    }
+}
+
+#[test]
+fn a_nan_that_redis_has_stored_for_twa_does_not_reach_the_next_bucket() {
+    let state = [Stored::Integer(1), double(f64::NAN), Stored::Integer(17), double(f64::NAN)];
+    let (before, after) = ([(14, 6.0), (17, f64::NAN)], [(22, 2.0), (70, 2.0)]);
+    let buckets = buckets_after_load((Aggregator::TimeWeightedAverage, 0), &before, &state, &after);
+    assert_eq!(buckets.last(), Some(&(20, 2.0)));
 }
 
 #[test]

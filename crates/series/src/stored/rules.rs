@@ -74,6 +74,8 @@ pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -
     let (open_timestamp, has_samples) = match (start, state) {
         (NOT_OPEN, State::Last(value)) => (newest.filter(|_| !value.is_nan()), true),
         (NOT_OPEN, _) => (newest.filter(|_| shows_samples), true),
+        // After a delete, the flag can stay for an empty bucket. Redis writes no such bucket for these states.
+        (_, State::Average { .. } | State::Moments { .. }) => (Some(start), shows_samples),
         _ => (Some(start), has_flag || shows_samples),
     };
     if let Some(timestamp) = open_timestamp {
