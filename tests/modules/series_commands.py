@@ -65,12 +65,11 @@ def is_same(one, other):
     return ours[::2] == theirs[::2] and all(isnan(a) and isnan(b) or isclose(a, b, abs_tol=1e-6) for a, b in pairs)
 
 
-def differences(clients, lines):
-    for name, *arguments in map(str.split, lines):
-        command = [name if name in OTHER_COMMANDS else f"TS.{name}", *arguments]
-        expected, found = (client.raw(*command) for client in clients)
-        if not is_same(expected, found):
-            yield f"{' '.join(command)}\n  {expected}\n  {found}"
+def difference(clients, line):
+    name, *arguments = line.split()
+    command = [name if name in OTHER_COMMANDS else f"TS.{name}", *arguments]
+    expected, found = (client.raw(*command) for client in clients)
+    return None if is_same(expected, found) else f"{' '.join(command)}\n  {expected}\n  {found}"
 
 
 def change_links(random, time):
@@ -249,8 +248,8 @@ def main():
             for make in makers:
                 for client in clients:
                     client("FLUSHALL")
-                lines = (line for line in until_loss(make(random, redis.client)) if not line.startswith("SAVE"))
-                different += differences(clients, lines)
+                lines = (line for line in make(random, redis.client) if not line.startswith("SAVE"))
+                different += filter(None, until_loss(lines, partial(difference, clients)))
         assert not different, "\n".join([f"seed {seed}: {len(different)} differences", *different[:30]])
         print(f"ok  {len(makers)} conversations in both protocols", flush=True)
         compare_expired_samples(redis, cairn, random)

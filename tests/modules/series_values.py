@@ -128,6 +128,14 @@ class LostSample(Exception):
     """Redis has lost a sample of `s` after a delete. The rest of the conversation would compare nothing useful."""
 
 
+class StoredTwice(Exception):
+    """After a delete, Redis has overlooked a sample of `s`, and has stored its timestamp again. Its reply is wrong."""
+
+
+def sample_count(client):
+    return int(words_of(client.raw("TS.INFO", "s"))[1])
+
+
 def writes(random, client, count, kinds, has_nan, retention):
     has_deleted = False
     for _ in range(count):
@@ -136,7 +144,11 @@ def writes(random, client, count, kinds, has_nan, retention):
         # After a delete, Redis can overlook a sample at the timestamp 0.
         if has_deleted and name == "ADD" and words[0] == "0":
             line, words[0] = line.replace(" 0 ", " 1 ", 1), "1"
+        is_duplicate = has_deleted and name == "ADD" and int(words[0]) in expected
+        old_count = sample_count(client) if is_duplicate else None
         yield line
+        if is_duplicate and sample_count(client) > old_count:
+            raise StoredTwice
         found = set(samples_of(client))
         if name == "DEL":
             has_deleted, expected = True, expected - set(range(int(words[0]), int(words[1]) + 1))
@@ -146,11 +158,18 @@ def writes(random, client, count, kinds, has_nan, retention):
             raise LostSample
 
 
-def until_loss(lines):
+def until_loss(lines, run):
+    """Returns the result of `run` for each line, until Redis has damaged the series."""
+    results = []
     try:
-        yield from lines
+        for line in lines:
+            results.append(run(line))
     except LostSample:
         print("Redis has lost a sample, so a conversation ends early", file=sys.stderr)
+    except StoredTwice:
+        print("Redis has stored a timestamp twice, so a conversation ends early", file=sys.stderr)
+        results.pop()
+    return results
 
 
 def single(random, client):
@@ -263,8 +282,9 @@ def main():
         for make in arguments.count * [*15 * [single], *rules, *3 * [groups, texts]]:
             redis.client("FLUSHALL")
             print("FLUSHALL => OK")
-            for line in until_loss(make(random, redis.client)):
-                print(line, "=>", *reply_to(redis, *line.split()))
+            lines = make(random, redis.client)
+            for line, reply in until_loss(lines, lambda line: (line, reply_to(redis, *line.split()))):
+                print(line, "=>", *reply)
 
 
 if __name__ == "__main__":
