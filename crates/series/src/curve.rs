@@ -24,7 +24,7 @@ impl Curve {
     }
 
     /// Returns the curve of the next bucket. As in Redis, a bucket with only NaN interrupts the curve.
-    /// So does a bucket that Redis has stored with NaN as its last sample.
+    /// The curve is also interrupted if Redis has stored NaN as the last sample of the bucket.
     pub(crate) fn continued(&self) -> Self {
         Self::after(self.previous.filter(|previous| self.count > 0 && !previous.value.is_nan()))
     }

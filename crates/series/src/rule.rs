@@ -148,7 +148,7 @@ impl Rule {
     /// Replaces the state of the open bucket if Redis has computed it with samples that the aggregator skips.
     pub(crate) fn correct_open_bucket(&mut self, samples: &Samples) {
         let Some(open) = &self.open else { return };
-        // The state can include samples that have expired since. Only a NaN is worse than their loss.
+        // The state can include expired samples, which a new computation would lose. So keep it unless it is NaN.
         if open.start < samples.floor() && !self.accumulator.value(open.end, None).is_nan() {
             return;
         }

@@ -411,7 +411,8 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
     }
 }
 
-/// Returns the buckets that a rule writes after a load. `as_in_redis` replaces the fields from the flag of the rule on.
+/// Returns the buckets that a rule writes after a load.
+/// Before the load, `as_in_redis` replaces the flag of the rule and the fields after it.
 fn buckets_after_load(
     (aggregator, retention_ms): (Aggregator, u64),
     before: &[(u64, f64)],
@@ -443,7 +444,7 @@ fn an_open_bucket_that_redis_has_computed_with_skipped_samples_is_corrected_at_t
         ((Average, 3), &[(19, NAN), (18, 6.0)], &[NAN, 2.0], &[(10, 6.0)]),
         ((CountNan, 0), &[(12, 1.0), (10, NAN)], &[2.0], &[(10, 1.0)]),
         ((CountNan, 0), &[(19, 1.0)], &[1.0], &[]),
-        // This state is right, and its only number has expired.
+        // The stored sum is correct. Its sample has expired, so the load must keep the sum.
         ((Sum, 3), &[(12, NAN), (12, 6.0), (19, NAN)], &[6.0], &[(10, 6.0)]),
     ] {
         let fields = Vec::from_iter([Stored::Integer(0)].into_iter().chain(state.iter().copied().map(double)));

@@ -149,7 +149,7 @@ pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'
 pub(super) struct Description {
     /// The series without its samples.
     pub(super) series: Series,
-    /// Indexes of the rules whose open bucket Redis has not marked as used. Cairn writes no such rule.
+    /// Indexes of the unmarked rules; see [`rules::read`]. Only Redis writes such rules.
     unmarked_rules: Vec<usize>,
 }
 

@@ -57,7 +57,7 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
     }
 }
 
-/// Returns a rule, and true if its open bucket has a state that Redis has computed again but has not marked as used.
+/// Returns a rule, and true if the rule is *unmarked*: its open bucket has samples, but its flag or start is not set.
 /// `newest` is the highest timestamp of the source, if the source has samples.
 pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -> Result<(Rule, bool), Error> {
     let destination = source.text()?;
@@ -74,7 +74,7 @@ pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -
     let (open_timestamp, has_samples) = match (start, state) {
         (NOT_OPEN, State::Last(value)) => (newest.filter(|_| !value.is_nan()), true),
         (NOT_OPEN, _) => (newest.filter(|_| shows_samples), true),
-        // After a delete, the flag can stay for an empty bucket. Redis writes no such bucket for these states.
+        // After a delete, Redis can leave the flag set for an empty bucket. It writes no average or variance then.
         (_, State::Average { .. } | State::Moments { .. }) => (Some(start), shows_samples),
         _ => (Some(start), has_flag || shows_samples),
     };
