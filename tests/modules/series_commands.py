@@ -51,6 +51,14 @@ MRANGE - + SELECTED_LABELS x y __reducer__ FILTER x=1 GROUPBY x REDUCE SUM; MGET
 MGET SELECTED_LABELS y z FILTER x=1; QUERYINDEX x; QUERYINDEX x=; QUERYINDEX x=1
 RENAME a a2; INFO d; RENAME d d2; INFO a2; ADD a2 40 1; RANGE d2 - +; COPY a2 a3; INFO a3; UNLINK d2; INFO a2; TYPE a2
 """
+# The forms that Grafana's plug-in for Redis sends.
+DASHBOARD = """
+ADD t 1700000000000 21.5 LABELS room a kind t; ADD t 1700000061000 22; ADD u 1700000002000 -3 LABELS room b kind t
+RANGE t 1699999000000 1700001000000; RANGE t 1699999000000 1700001000000 AGGREGATION avg 60000; GET t; INFO t
+MRANGE 1699999000000 1700001000000 WITHLABELS FILTER kind=t; MGET WITHLABELS FILTER kind=t room=a; QUERYINDEX room=b
+MRANGE 1699999000000 1700001000000 AGGREGATION std.p 60000 WITHLABELS FILTER kind=t room=(a,b)
+MRANGE 1699999000000 1700001000000 AGGREGATION max 60000 WITHLABELS FILTER kind=t GROUPBY room REDUCE sum
+"""
 NO_DELAY = ("--repl-diskless-sync-delay", 0)
 OTHER_COMMANDS = ("SET", "RENAME", "COPY", "UNLINK", "TYPE")
 LAYOUT_FIELDS = re.compile(rb"(\+memoryUsage|\+chunkCount)\r\n:\d+")
@@ -65,11 +73,9 @@ def is_same(one, other):
     return ours[::2] == theirs[::2] and all(isnan(a) and isnan(b) or isclose(a, b, abs_tol=1e-6) for a, b in pairs)
 
 
-def difference(clients, line):
+def replies_to(clients, line):
     name, *arguments = line.split()
-    command = [name if name in OTHER_COMMANDS else f"TS.{name}", *arguments]
-    expected, found = (client.raw(*command) for client in clients)
-    return None if is_same(expected, found) else f"{' '.join(command)}\n  {expected}\n  {found}"
+    return [client.raw(name if name in OTHER_COMMANDS else f"TS.{name}", *arguments) for client in clients]
 
 
 def change_links(random, time):
@@ -240,7 +246,7 @@ def main():
     binary, modules, *seed = sys.argv[1:]
     seed = int(*seed) if seed else Random().randrange(1 << 32)
     random, different = Random(seed), []
-    makers = [lambda *_: re.split("; |\n", EDGES.strip())]
+    makers = [lambda *_, text=text: re.split("; |\n", text.strip()) for text in (EDGES, DASHBOARD)]
     makers += 10 * [*15 * [single], *(partial(rule, aggregator=name) for name in AGGREGATORS), *3 * [groups, returning]]
     with redis_with_series(modules, *NO_DELAY) as redis, Server(binary, *NO_DELAY) as cairn:
         for protocol in (2, 3):
@@ -249,7 +255,8 @@ def main():
                 for client in clients:
                     client("FLUSHALL")
                 lines = (line for line in make(random, redis.client) if not line.startswith("SAVE"))
-                different += filter(None, until_loss(lines, partial(difference, clients)))
+                for line, expected, found in until_loss(lines, partial(replies_to, clients)):
+                    different += [f"{line}\n  {expected}\n  {found}"] * (not is_same(expected, found))
         assert not different, "\n".join([f"seed {seed}: {len(different)} differences", *different[:30]])
         print(f"ok  {len(makers)} conversations in both protocols", flush=True)
         compare_expired_samples(redis, cairn, random)

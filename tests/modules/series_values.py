@@ -129,7 +129,14 @@ class LostSample(Exception):
 
 
 class StoredTwice(Exception):
-    """After a delete, Redis has overlooked a sample of `s`, and has stored its timestamp again. Its reply is wrong."""
+    """After a delete, Redis has overlooked a sample of `s`, and has stored its timestamp again."""
+
+    def __init__(self, client, old_value, words):
+        """Gets the correct reply from a new series, which has the same duplicate policy and the overlooked sample."""
+        info = words_of(client.raw("TS.INFO", "s"))
+        client("TS.CREATE", "twin", "DUPLICATE_POLICY", info[info.index("duplicatePolicy") + 1])
+        client("TS.ADD", "twin", words[0], old_value)
+        self.correct_reply = client.raw("TS.ADD", "twin", *words)
 
 
 def sample_count(client):
@@ -139,8 +146,8 @@ def sample_count(client):
 def writes(random, client, count, kinds, has_nan, retention):
     has_deleted = False
     for _ in range(count):
-        line, expected = write(random, client, kinds, has_nan, retention), set(samples_of(client))
-        name, _, *words = line.split()
+        line, old_samples = write(random, client, kinds, has_nan, retention), samples_of(client)
+        (name, _, *words), expected = line.split(), set(old_samples)
         # After a delete, Redis can overlook a sample at the timestamp 0.
         if has_deleted and name == "ADD" and words[0] == "0":
             line, words[0] = line.replace(" 0 ", " 1 ", 1), "1"
@@ -148,7 +155,7 @@ def writes(random, client, count, kinds, has_nan, retention):
         old_count = sample_count(client) if is_duplicate else None
         yield line
         if is_duplicate and sample_count(client) > old_count:
-            raise StoredTwice
+            raise StoredTwice(client, old_samples[int(words[0])], words)
         found = set(samples_of(client))
         if name == "DEL":
             has_deleted, expected = True, expected - set(range(int(words[0]), int(words[1]) + 1))
@@ -158,17 +165,20 @@ def writes(random, client, count, kinds, has_nan, retention):
             raise LostSample
 
 
-def until_loss(lines, run):
-    """Returns the result of `run` for each line, until Redis has damaged the series."""
+def until_loss(lines, run, parse=bytes):
+    """Returns each line with the replies that `run` gives for it, until Redis has damaged the series.
+
+    The first of the replies is that of Redis. `parse` converts bytes to its form.
+    """
     results = []
     try:
         for line in lines:
-            results.append(run(line))
+            results.append([line, *run(line)])
     except LostSample:
         print("Redis has lost a sample, so a conversation ends early", file=sys.stderr)
-    except StoredTwice:
+    except StoredTwice as error:
         print("Redis has stored a timestamp twice, so a conversation ends early", file=sys.stderr)
-        results.pop()
+        results[-1][1] = parse(error.correct_reply)
     return results
 
 
@@ -283,7 +293,7 @@ def main():
             redis.client("FLUSHALL")
             print("FLUSHALL => OK")
             lines = make(random, redis.client)
-            for line, reply in until_loss(lines, lambda line: (line, reply_to(redis, *line.split()))):
+            for line, reply in until_loss(lines, lambda line: [reply_to(redis, *line.split())], words_of):
                 print(line, "=>", *reply)
 
 
