@@ -189,6 +189,7 @@ series-oracle: test-build ## Compare with RedisTimeSeries, and move a Redis with
 	tests/modules/series_values.py $(MODULES) --count 25 >target/series-values.txt
 	CAIRN_SERIES_VALUES=$(CURDIR)/target/series-values.txt cargo test --locked -p cairn-series --test recorded
 	tests/modules/series_commands.py $(TEST_SERVER) $(MODULES)
+	tests/modules/series_loads.py $(TEST_SERVER) $(MODULES)
 	tests/modules/whole_moves.py $(TEST_SERVER) $(MODULES)
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 4 minutes

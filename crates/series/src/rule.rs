@@ -145,20 +145,6 @@ impl Rule {
         };
     }
 
-    /// Replaces the state of the open bucket if Redis has computed it with samples that the aggregator skips.
-    pub(crate) fn correct_open_bucket(&mut self, samples: &Samples) {
-        let Some(open) = &self.open else { return };
-        // The state can include expired samples, which a new computation would lose. So keep it unless it is NaN.
-        if open.start < samples.floor() && !self.accumulator.value(open.end, None).is_nan() {
-            return;
-        }
-        let mut results = RuleResults::default();
-        let accumulator = self.accumulate(open, samples, &mut results);
-        if results.may_differ_in_redis {
-            self.accumulator = accumulator;
-        }
-    }
-
     /// Gives a closed bucket its current value. If Redis computes the same value, it replaces any stored one.
     fn recompute(&self, bucket: &Range<u64>, old: Option<f64>, samples: &Samples, results: &mut RuleResults) {
         let mut of_bucket = RuleResults::default();
@@ -193,7 +179,7 @@ impl Rule {
         accumulator.has_samples.then(|| accumulator.value(bucket.end, neighbor))
     }
 
-    fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
+    pub(crate) fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
         let mut accumulator = Accumulator::new(self.aggregator());
         if accumulator.uses_neighbors() {
             accumulator

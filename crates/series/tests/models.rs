@@ -411,60 +411,67 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
     }
 }
 
-/// Returns the buckets that a rule writes after a load.
-/// Before the load, `as_in_redis` replaces the flag of the rule and the fields after it.
-fn buckets_after_load(
-    (aggregator, retention_ms): (Aggregator, u64),
-    before: &[(u64, f64)],
-    as_in_redis: &[Stored],
-    after: &[(u64, f64)],
-) -> Vec<(u64, f64)> {
+/// Returns the buckets that a rule writes after a load. Samples are written as `12=6`.
+/// Before the load, `as_in_redis` replaces the flag of the rule and the fields after it. Its doubles have a point or are `nan`.
+fn buckets_after_load(aggregator: &str, retention_ms: u64, before: &str, as_in_redis: &str, after: &str) -> String {
+    let add_all = |series: &mut Series, samples: &str| {
+        let pairs = samples.split_whitespace().map(|sample| sample.split_once('=').unwrap());
+        Vec::from_iter(pairs.flat_map(|(time, value)| add(series, time.parse().unwrap(), value.parse().unwrap())))
+    };
     let mut source = Series::new(Settings { retention_ms, ..Settings::default() }).unwrap();
-    source.add_rule(b"d", aggregator, Buckets::new(10, 0).unwrap()).unwrap();
-    before.iter().for_each(|it| _ = add(&mut source, it.0, it.1));
+    source.add_rule(b"d", Aggregator::from_name(aggregator.as_bytes()).unwrap(), Buckets::new(10, 0).unwrap()).unwrap();
+    add_all(&mut source, before);
     let mut fields = fields_of(&source, b"key");
     let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
-    fields[flag..][..as_in_redis.len()].clone_from_slice(as_in_redis);
+    for (field, word) in fields[flag..].iter_mut().zip(as_in_redis.split_whitespace()) {
+        *field = word.parse().map_or(Stored::Double(word.parse::<f64>().unwrap().to_bits()), Stored::Integer);
+    }
 
     let (mut loaded, mut destination) = (load(&fields, RDB_VERSION).unwrap(), series_of([]));
-    after.iter().flat_map(|it| add(&mut loaded, it.0, it.1)).for_each(|change| apply(&mut destination, &change));
-    all_bits(&destination).iter().map(|it| (it.0, f64::from_bits(it.1))).collect()
-}
-
-fn double(value: f64) -> Stored {
-    Stored::Double(value.to_bits())
+    add_all(&mut loaded, after).iter().for_each(|change| apply(&mut destination, change));
+    Vec::from_iter(all_bits(&destination).iter().map(|it| format!("{}={}", it.0, f64::from_bits(it.1)))).join(" ")
 }
 
 #[test]
-fn an_open_bucket_that_redis_has_computed_with_skipped_samples_is_corrected_at_the_load() {
-    use Aggregator::{Average, CountNan, Sum};
-    const NAN: f64 = f64::NAN;
-    for (rule, before, state, expected) in [
-        ((Average, 0), &[(19, NAN), (10, 6.0)][..], &[NAN, 2.0][..], &[(10, 6.0)][..]),
-        ((Average, 3), &[(19, NAN), (18, 6.0)], &[NAN, 2.0], &[(10, 6.0)]),
-        ((CountNan, 0), &[(12, 1.0), (10, NAN)], &[2.0], &[(10, 1.0)]),
-        ((CountNan, 0), &[(19, 1.0)], &[1.0], &[]),
-        // The stored sum is correct. Its sample has expired, so the load must keep the sum.
-        ((Sum, 3), &[(12, NAN), (12, 6.0), (19, NAN)], &[6.0], &[(10, 6.0)]),
+fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
+    for (aggregator, retention_ms, before, as_in_redis, expected) in [
+        // The flag is missing, and the numbers include skipped samples.
+        ("avg", 0, "19=nan 10=6", "0 nan 2.0", "10=6"),
+        ("avg", 3, "19=nan 18=6", "0 nan 2.0", "10=6"),
+        ("avg", 3, "12=nan 11=6 19=nan", "0 nan 2.0", "10=6"),
+        ("countnan", 0, "12=1 10=nan", "0 2.0", "10=1"),
+        ("countnan", 0, "19=1", "0 1.0", ""),
+        ("countnan", 3, "19=1 18=1", "0 2.0", ""),
+        ("count", 3, "19=nan 18=nan 17=1", "0 3.0", "10=1"),
+        // The numbers are from an earlier bucket.
+        ("sum", 0, "18=nan", "0 6.0", ""),
+        // Only the flag is missing. The numbers stay, with or without the expired sample.
+        ("sum", 3, "12=nan 12=6 19=nan", "0 6.0", "10=6"),
+        ("sum", 3, "12=nan 12=6 19=nan 19=1", "0 1.0", "10=1"),
+        ("sum", 0, "12=nan 12=0", "0 0.0", "10=0"),
+        ("last", 0, "12=nan 12=6", "0 6.0", "10=6"),
+        // A delete has left the flag set.
+        ("avg", 0, "18=nan", "1", ""),
+        ("var.p", 0, "18=nan", "1", ""),
+        ("var.p", 0, "18=nan", "1 nan nan 1", ""),
+        ("first", 0, "18=nan", "1", ""),
+        ("max", 0, "18=nan", "1", ""),
+        // A delete has garbled the area, and another sample may have followed.
+        ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 0", "10=2"),
+        ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 14", "10=2"),
     ] {
-        let fields = Vec::from_iter([Stored::Integer(0)].into_iter().chain(state.iter().copied().map(double)));
-        assert_eq!(buckets_after_load(rule, before, &fields, &[(25, 1.0)]), expected, "{rule:?} {before:?}");
+        let buckets = buckets_after_load(aggregator, retention_ms, before, as_in_redis, "25=2");
+        assert_eq!(buckets, expected, "{aggregator} {before}");
     }
 }
 
 #[test]
-fn an_empty_bucket_that_redis_has_marked_as_used_gets_no_average_or_variance() {
-    for aggregator in [Aggregator::Average, Aggregator::PopulationVariance] {
-        assert_eq!(buckets_after_load((aggregator, 0), &[(18, f64::NAN)], &[Stored::Integer(1)], &[(22, 2.0)]), []);
-    }
-}
-
-#[test]
-fn a_nan_that_redis_has_stored_for_twa_does_not_reach_the_next_bucket() {
-    let state = [Stored::Integer(1), double(f64::NAN), Stored::Integer(17), double(f64::NAN)];
-    let (before, after) = ([(14, 6.0), (17, f64::NAN)], [(22, 2.0), (70, 2.0)]);
-    let buckets = buckets_after_load((Aggregator::TimeWeightedAverage, 0), &before, &state, &after);
-    assert_eq!(buckets.last(), Some(&(20, 2.0)));
+fn an_open_bucket_with_agreeing_fields_goes_on_as_in_redis() {
+    // The first state includes dropped samples. The rule of the second began after the first sample.
+    assert_eq!(buckets_after_load("count", 0, "18=1", "1 500.0", "25=2"), "10=500");
+    assert_eq!(buckets_after_load("sum", 0, "12=5 18=nan", "0 0.0", "19=1 25=2"), "10=1");
+    // The NaN does not reach the next bucket.
+    assert_eq!(buckets_after_load("twa", 0, "14=6 17=nan", "1 nan 17 nan 10 20 14 17", "22=2 70=2"), "10=NaN 20=2");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod fields;
 mod gorilla;
+mod open_bucket;
 mod parts;
 mod rdb;
 mod rules;

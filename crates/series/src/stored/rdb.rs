@@ -12,6 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::fields::{Out, code_of, from_code, read_flag, read_integers, write_integers};
+use super::open_bucket::{Content, repair};
 use super::{gorilla, rules};
 use crate::storage::{Loader, Run};
 use crate::{
@@ -109,19 +110,17 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let (Description { series, unmarked_rules }, mut loader) =
-            (read_description(source, version)?, Loader::default());
+        let Description { mut series, contents } = read_description(source, version)?;
+        let mut loader = Loader::default();
         for _ in 0..source.integer()? {
             match series.settings.encoding {
                 Encoding::Compressed => gorilla::read(source, &mut loader)?,
                 Encoding::Uncompressed => read_plain(source, &mut loader)?,
             }
         }
-        let mut series = series.with_samples(loader.finish());
-        for index in unmarked_rules {
-            series.rules[index].correct_open_bucket(&series.samples);
-        }
-        Ok(series)
+        let samples = loader.finish();
+        series.rules.iter_mut().zip(contents).for_each(|(rule, content)| repair(rule, content, &samples));
+        Ok(series.with_samples(samples))
     }
 }
 
@@ -149,14 +148,14 @@ pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'
 pub(super) struct Description {
     /// The series without its samples.
     pub(super) series: Series,
-    /// Indexes of the unmarked rules; see [`rules::read`]. Only Redis writes such rules.
-    unmarked_rules: Vec<usize>,
+    /// The content of the open bucket of each rule.
+    contents: Vec<Content>,
 }
 
 pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<Description, Error> {
     let [retention_ms, chunk_bytes, encoding, newest_timestamp] = read_integers(source)?;
     source.double()?;
-    let [sample_count, policy] = read_integers(source)?;
+    let [_sample_count, policy] = read_integers(source)?;
     check(newest_timestamp <= TIMESTAMP_MAX)?;
     let source_key = read_flag(source)?.then(|| source.text()).transpose()?;
     let ignore = match version {
@@ -178,14 +177,14 @@ pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<
     })?;
     series.ignore_base = Some(newest_timestamp);
     series.set_source(source_key.as_deref());
-    let mut unmarked_rules = Vec::new();
+    let mut contents = Vec::new();
     for _ in 0..source.integer()? {
-        let (rule, is_unmarked) = rules::read(source, version, (sample_count > 0).then_some(newest_timestamp))?;
-        unmarked_rules.extend(is_unmarked.then_some(series.rules.len()));
+        let (rule, content) = rules::read(source, version)?;
+        contents.push(content);
         series.rules.push(rule);
     }
     series.rules.shrink_to_fit();
-    Ok(Description { series, unmarked_rules })
+    Ok(Description { series, contents })
 }
 
 fn write_plain(timestamps: &[u64], values: &[f64], bytes_min: usize, out: Out<'_>) {

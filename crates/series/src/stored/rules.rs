@@ -15,6 +15,7 @@
 //! ```
 
 use super::fields::{Out, code_of, from_code, read_flag, read_integers, write_integers};
+use super::open_bucket::Content;
 use crate::accumulator::{Accumulator, State, canonical};
 use crate::curve::Curve;
 use crate::{Aggregator, Buckets, Error, Field, Rule, Sample, Source, TIMESTAMP_MAX, check};
@@ -57,64 +58,61 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
     }
 }
 
-/// Returns a rule, and true if the rule is *unmarked*: its open bucket has samples, but its flag or start is not set.
-/// `newest` is the highest timestamp of the source, if the source has samples.
-pub(super) fn read(source: &mut impl Source, version: u8, newest: Option<u64>) -> Result<(Rule, bool), Error> {
+/// Returns a rule with its fields as they are stored, and what the numbers of its state say about the open bucket.
+pub(super) fn read(source: &mut impl Source, version: u8) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
     check(start <= TIMESTAMP_MAX || start == NOT_OPEN)?;
     let mut rule = Rule::new(&destination, from_code(code, &Aggregator::ALL)?, Buckets::new(duration_ms, alignment)?);
-    let has_flag = if version >= VERSION_WITH_FLAG { read_flag(source)? } else { start != NOT_OPEN };
-    let (state, shows_samples) = read_state(source, rule.accumulator.state)?;
+    rule.open = (start != NOT_OPEN).then(|| rule.buckets.around(start));
+    let has_flag = version < VERSION_WITH_FLAG || read_flag(source)?;
+    rule.accumulator.has_samples = has_flag && rule.open.is_some();
+    let (state, content) = read_state(source, &rule)?;
     if version < VERSION_WITH_SHORT_STATES && matches!(state, State::Count(_) | State::Sum(_) | State::Last(_)) {
         source.integer()?;
     }
-
-    // When Redis computes the open bucket again, it sets neither the start nor the flag.
-    let (open_timestamp, has_samples) = match (start, state) {
-        (NOT_OPEN, State::Last(value)) => (newest.filter(|_| !value.is_nan()), true),
-        (NOT_OPEN, _) => (newest.filter(|_| shows_samples), true),
-        // After a delete, Redis can leave the flag set for an empty bucket. It writes no average or variance then.
-        (_, State::Average { .. } | State::Moments { .. }) => (Some(start), shows_samples),
-        _ => (Some(start), has_flag || shows_samples),
-    };
-    if let Some(timestamp) = open_timestamp {
-        rule.open = Some(rule.buckets.around(timestamp));
-        rule.accumulator.has_samples = has_samples;
-        if has_samples || matches!(state, State::Last(_) | State::Curve(_)) {
-            rule.accumulator.state = state;
-        }
+    // An empty state has nothing to keep, except for the neighbor of a curve.
+    let is_open_curve = rule.open.is_some() && matches!(state, State::Curve(_));
+    if rule.accumulator.has_samples || content != Content::Empty || is_open_curve {
+        rule.accumulator.state = state;
     }
-    let is_unmarked = rule.accumulator.has_samples && (start == NOT_OPEN || !has_flag);
-    Ok((rule, is_unmarked))
+    Ok((rule, content))
 }
 
-/// Returns a state of the same kind as `kind`, and true if its numbers prove that the bucket has samples.
-fn read_state(source: &mut impl Source, kind: State) -> Result<(State, bool), Error> {
+fn read_state(source: &mut impl Source, rule: &Rule) -> Result<(State, Content), Error> {
     let value = source.double()?;
-    Ok(match kind {
-        State::Count(_) => (State::Count(value), value != 0.0),
-        State::Sum(_) => (State::Sum(value), value != 0.0),
-        State::Last(_) => (State::Last(value), false),
-        State::First(_) => (State::First(value), !read_flag(source)?),
+    let used_if = |is_used: bool| if is_used { Content::Used } else { Content::Empty };
+    Ok(match rule.accumulator.state {
+        State::Count(_) => (State::Count(value), used_if(value != 0.0)),
+        State::Sum(_) => (State::Sum(value), if value == 0.0 { Content::Unknown } else { Content::Used }),
+        // The value of an open rule can be from an earlier bucket.
+        State::Last(_) if rule.open.is_some() => (State::Last(value), Content::Unknown),
+        State::Last(_) => (State::Last(value), used_if(!value.is_nan())),
+        State::First(_) => (State::First(value), used_if(!read_flag(source)?)),
         State::Average { .. } => {
             let count = source.double()?;
-            (State::Average { value, count, has_overflowed: read_flag(source)? }, count != 0.0)
+            (State::Average { value, count, has_overflowed: read_flag(source)? }, used_if(count != 0.0))
         }
         State::Extremes { .. } => {
             let min = source.double()?;
-            (State::Extremes { min, max: value }, min < f64::MAX || value > f64::MIN)
+            (State::Extremes { min, max: value }, used_if(min < f64::MAX || value > f64::MIN))
         }
         State::Moments { .. } => {
             let (squares, count) = (source.double()?, source.integer()?);
-            (State::Moments { sum: value, squares, count }, count > 0)
+            // One sample has the variance 0, so a single NaN must not count.
+            (State::Moments { sum: value, squares, count }, used_if(count > u64::from(value.is_nan())))
         }
         State::Curve(_) => {
             let previous = Sample { timestamp: source.integer()?, value: source.double()? };
-            let [_, _, begin, _, lacks_neighbor, count, _] = read_integers(source)?;
+            let [_, bucket_end, begin, area_end, lacks_neighbor, count, _] = read_integers(source)?;
             let has_neighbor = lacks_neighbor == 0;
+            let is_garbled = match count {
+                0 => value != 0.0,
+                _ => area_end != previous.timestamp || bucket_end <= area_end,
+            };
             let previous = Some(previous).filter(|_| has_neighbor || count > 0);
-            (State::Curve(Curve { area: value, previous, has_neighbor, begin, count }), count > 0)
+            let curve = Curve { area: value, previous, has_neighbor, begin, count };
+            (State::Curve(curve), if is_garbled { Content::Garbled } else { used_if(count > 0) })
         }
     })
 }
