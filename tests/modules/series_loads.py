@@ -5,6 +5,7 @@
 
 Each series gets the same writes in Redis and in a Cairn that loads nothing. Where the two agree, the Cairn that has
 loaded the series must agree too. Elsewhere it must follow one of them, or have the value of all samples.
+So a wrong value passes if Redis has it too. crates/series/tests/models.rs lists the states that must be repaired.
 """
 
 import sys

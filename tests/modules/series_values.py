@@ -129,14 +129,18 @@ class LostSample(Exception):
 
 
 class StoredTwice(Exception):
-    """After a delete, Redis has overlooked a sample of `s`, and has stored its timestamp again."""
+    """After a delete, Redis has overlooked a sample of `s`, and has stored its timestamp again.
 
-    def __init__(self, client, old_value, words):
-        """Gets the correct reply from a new series, which has the same duplicate policy and the overlooked sample."""
-        info = words_of(client.raw("TS.INFO", "s"))
-        client("TS.CREATE", "twin", "DUPLICATE_POLICY", info[info.index("duplicatePolicy") + 1])
-        client("TS.ADD", "twin", words[0], old_value)
-        self.correct_reply = client.raw("TS.ADD", "twin", *words)
+    The argument is the correct reply.
+    """
+
+
+def reply_to_duplicate(client, old_value, words):
+    """Repeats an ADD in a new series that has the duplicate policy of `s`, and the old value at the timestamp."""
+    info = words_of(client.raw("TS.INFO", "s"))
+    client("TS.CREATE", "twin", "DUPLICATE_POLICY", info[info.index("duplicatePolicy") + 1])
+    client("TS.ADD", "twin", words[0], old_value)
+    return client.raw("TS.ADD", "twin", *words)
 
 
 def sample_count(client):
@@ -155,7 +159,7 @@ def writes(random, client, count, kinds, has_nan, retention):
         old_count = sample_count(client) if is_duplicate else None
         yield line
         if is_duplicate and sample_count(client) > old_count:
-            raise StoredTwice(client, old_samples[int(words[0])], words)
+            raise StoredTwice(reply_to_duplicate(client, old_samples[int(words[0])], words))
         found = set(samples_of(client))
         if name == "DEL":
             has_deleted, expected = True, expected - set(range(int(words[0]), int(words[1]) + 1))
@@ -178,7 +182,7 @@ def until_loss(lines, run, parse=bytes):
         print("Redis has lost a sample, so a conversation ends early", file=sys.stderr)
     except StoredTwice as error:
         print("Redis has stored a timestamp twice, so a conversation ends early", file=sys.stderr)
-        results[-1][1] = parse(error.correct_reply)
+        results[-1][1] = parse(*error.args)
     return results
 
 

@@ -412,7 +412,8 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
 }
 
 /// Returns the buckets that a rule writes after a load. Samples are written as `12=6`.
-/// Before the load, `as_in_redis` replaces the flag of the rule and the fields after it. Its doubles have a point or are `nan`.
+/// Before the load, `as_in_redis` replaces the fields of the rule from its flag on. Its doubles must not look like
+/// integers. If it begins with `closed`, the rule has no open bucket.
 fn buckets_after_load(aggregator: &str, retention_ms: u64, before: &str, as_in_redis: &str, after: &str) -> String {
     let add_all = |series: &mut Series, samples: &str| {
         let pairs = samples.split_whitespace().map(|sample| sample.split_once('=').unwrap());
@@ -423,7 +424,10 @@ fn buckets_after_load(aggregator: &str, retention_ms: u64, before: &str, as_in_r
     add_all(&mut source, before);
     let mut fields = fields_of(&source, b"key");
     let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
-    for (field, word) in fields[flag..].iter_mut().zip(as_in_redis.split_whitespace()) {
+    if as_in_redis.starts_with("closed") {
+        fields[flag - 1] = Stored::Integer(u64::MAX);
+    }
+    for (field, word) in fields[flag..].iter_mut().zip(as_in_redis.trim_start_matches("closed").split_whitespace()) {
         *field = word.parse().map_or(Stored::Double(word.parse::<f64>().unwrap().to_bits()), Stored::Integer);
     }
 
@@ -459,6 +463,13 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
         // A delete has garbled the area, and another sample may have followed.
         ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 0", "10=2"),
         ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 14", "10=2"),
+        ("twa", 0, "12=2 14=2", "1 99.0 14 2.0 10 20 12 20", "10=2"),
+        ("twa", 0, "12=2 14=2", "closed 0 99.0 0 0.0 0 10 0 10 1 0", "10=2"),
+        // The area is from a later bucket.
+        ("twa", 0, "12=2 14=2", "1 99.0 22 5.0 20 30 20 22", "10=2"),
+        // The first write after the creation of the rule was late.
+        ("sum", 0, "14=1 12=5", "closed 0 6.0", "10=6"),
+        ("avg", 0, "14=nan 12=5", "closed 0 nan 2.0", "10=5"),
     ] {
         let buckets = buckets_after_load(aggregator, retention_ms, before, as_in_redis, "25=2");
         assert_eq!(buckets, expected, "{aggregator} {before}");
@@ -467,11 +478,38 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
 
 #[test]
 fn an_open_bucket_with_agreeing_fields_goes_on_as_in_redis() {
-    // The first state includes dropped samples. The rule of the second began after the first sample.
+    // The count includes dropped samples.
     assert_eq!(buckets_after_load("count", 0, "18=1", "1 500.0", "25=2"), "10=500");
+    // No write has reached the rule. Old versions of Redis store 0 then.
+    assert_eq!(buckets_after_load("last", 0, "12=5", "closed 0 0.0", "25=2"), "");
+    // The rule was created after the first sample.
     assert_eq!(buckets_after_load("sum", 0, "12=5 18=nan", "0 0.0", "19=1 25=2"), "10=1");
     // The NaN does not reach the next bucket.
     assert_eq!(buckets_after_load("twa", 0, "14=6 17=nan", "1 nan 17 nan 10 20 14 17", "22=2 70=2"), "10=NaN 20=2");
+}
+
+#[test]
+fn the_load_repairs_no_rule_that_cairn_has_stored() {
+    let mut random = Random::new();
+    for _ in 0..3000 {
+        let mut series = Series::new(Settings { retention_ms: random.pick(&[0, 4]), ..Settings::default() }).unwrap();
+        let (mut time, first_step_with_rule) = (10, random.below(4));
+        for step in 0..8 {
+            if step == first_step_with_rule {
+                series.add_rule(b"d", random.pick(&Aggregator::ALL), Buckets::new(10, 0).unwrap()).unwrap();
+            }
+            time += random.below(4);
+            let timestamp = time - random.pick(&[0, 0, 2, 5]);
+            let value = random.pick(&[0.0, 1.0, 5.0, f64::NAN, f64::NAN, f64::MAX, f64::MIN, f64::INFINITY]);
+            // The series refuses the writes that are too old.
+            match random.below(6) {
+                0 => _ = series.delete(timestamp, time),
+                _ => _ = series.add(Sample { timestamp, value }, DuplicatePolicy::Last),
+            }
+            let fields = fields_of(&series, b"key");
+            assert_eq!(fields_of(&load(&fields, RDB_VERSION).unwrap(), b"key"), fields);
+        }
+    }
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Repairs the open bucket of a rule that Redis has stored.
 //!
-//! After a late sample or a delete, Redis computes the numbers of the open bucket again. It then skips no sample, and
-//! updates neither the start of the bucket nor its flag for "has samples". So the stored fields can contradict each other.
+//! After a late sample or a delete, Redis computes the numbers of the open bucket again, and skips no sample.
+//! It does not update the flag that says whether the bucket has samples. It updates the start of the bucket only if
+//! the bucket becomes empty. So the stored fields can contradict each other.
 //!
-//! If the fields agree, they stay, and the bucket goes on as in Redis. This is always the case if Cairn has stored them.
+//! If the fields agree, they stay, and the bucket goes on as in Redis. The fields that Cairn stores always agree.
 //! Otherwise the numbers stay if they can be right. If they cannot, the bucket is computed from its samples.
-//! It is not always computed: the numbers can include samples that are dropped, and lack samples from before the rule.
+//! This is the last choice, because it loses dropped samples, and adds samples from before the rule.
 
 use crate::accumulator::{Accumulator, State};
 use crate::storage::Samples;
@@ -18,11 +19,11 @@ pub(super) enum Content {
     Used,
     /// The numbers fit both an empty and a used bucket, as a sum of 0 does.
     Unknown,
-    /// The area of `twa` does not end at its last sample. Redis stores this after a delete.
+    /// The area of `twa` does not fit its samples or its bucket. Redis can store this after a delete.
     Garbled,
 }
 
-/// `samples` must show the expired samples too.
+/// Repairs the open bucket if its fields contradict each other. `samples` must show the expired samples too.
 pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
     assert_eq!(samples.floor(), 0);
     let Some(newest) = samples.last() else {
@@ -54,7 +55,7 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
     rule.open = Some(open);
 }
 
-/// Returns false if a used state includes a skipped sample, or is from another bucket. `computed` has the whole bucket.
+/// Returns false if a state with samples is certainly wrong. `computed` includes all stored samples of the bucket.
 fn can_be_right(state: State, computed: &Accumulator) -> bool {
     match state {
         _ if !computed.has_samples => false,

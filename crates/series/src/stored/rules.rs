@@ -39,8 +39,12 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
             [double(value), double(count), Field::Integer(has_overflowed.into())].into_iter().for_each(out);
         }
         State::Extremes { min, max } => {
-            out(double(if has_samples && aggregator != Aggregator::Min { max } else { f64::MIN }));
-            out(double(if has_samples && aggregator != Aggregator::Max { min } else { f64::MAX }));
+            // Redis leaves the marker of an empty bucket in the field that the aggregator does not need.
+            // If the needed value looks like the marker, the other one must show that the bucket has samples.
+            let looks_empty = if aggregator == Aggregator::Min { min >= f64::MAX } else { max <= f64::MIN };
+            let is_written = |unneeded_by| has_samples && (aggregator != unneeded_by || looks_empty);
+            out(double(if is_written(Aggregator::Min) { max } else { f64::MIN }));
+            out(double(if is_written(Aggregator::Max) { min } else { f64::MAX }));
         }
         State::First(value) => [double(value), Field::Integer((!has_samples).into())].into_iter().for_each(out),
         State::Moments { sum, squares, count } => {
@@ -58,7 +62,7 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
     }
 }
 
-/// Returns a rule with its fields as they are stored, and what the numbers of its state say about the open bucket.
+/// Returns a rule before its repair, and the content of its open bucket.
 pub(super) fn read(source: &mut impl Source, version: u8) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
@@ -73,7 +77,7 @@ pub(super) fn read(source: &mut impl Source, version: u8) -> Result<(Rule, Conte
     }
     // An empty state has nothing to keep, except for the neighbor of a curve.
     let is_open_curve = rule.open.is_some() && matches!(state, State::Curve(_));
-    if rule.accumulator.has_samples || content != Content::Empty || is_open_curve {
+    if content != Content::Empty || is_open_curve {
         rule.accumulator.state = state;
     }
     Ok((rule, content))
@@ -87,7 +91,8 @@ fn read_state(source: &mut impl Source, rule: &Rule) -> Result<(State, Content),
         State::Sum(_) => (State::Sum(value), if value == 0.0 { Content::Unknown } else { Content::Used }),
         // The value of an open rule can be from an earlier bucket.
         State::Last(_) if rule.open.is_some() => (State::Last(value), Content::Unknown),
-        State::Last(_) => (State::Last(value), used_if(!value.is_nan())),
+        // A new rule has the value NaN, or 0 in old versions.
+        State::Last(_) => (State::Last(value), used_if(!value.is_nan() && value != 0.0)),
         State::First(_) => (State::First(value), used_if(!read_flag(source)?)),
         State::Average { .. } => {
             let count = source.double()?;
@@ -99,16 +104,17 @@ fn read_state(source: &mut impl Source, rule: &Rule) -> Result<(State, Content),
         }
         State::Moments { .. } => {
             let (squares, count) = (source.double()?, source.integer()?);
-            // One sample has the variance 0, so a single NaN must not count.
-            (State::Moments { sum: value, squares, count }, used_if(count > u64::from(value.is_nan())))
+            // Redis can count a NaN. If that is the only sample, the bucket is empty.
+            (State::Moments { sum: value, squares, count }, used_if(count > 1 || (count == 1 && !value.is_nan())))
         }
         State::Curve(_) => {
             let previous = Sample { timestamp: source.integer()?, value: source.double()? };
             let [_, bucket_end, begin, area_end, lacks_neighbor, count, _] = read_integers(source)?;
             let has_neighbor = lacks_neighbor == 0;
+            let is_in_bucket = area_end < bucket_end && rule.open.as_ref().is_none_or(|open| open.contains(&area_end));
             let is_garbled = match count {
                 0 => value != 0.0,
-                _ => area_end != previous.timestamp || bucket_end <= area_end,
+                _ => area_end != previous.timestamp || !is_in_bucket,
             };
             let previous = Some(previous).filter(|_| has_neighbor || count > 0);
             let curve = Curve { area: value, previous, has_neighbor, begin, count };
