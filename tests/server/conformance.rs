@@ -53,8 +53,11 @@ fn run(client: &mut Client, line: &str) -> Option<Reply> {
 }
 
 fn change(server: &Server, count: usize, sizes: &[Size]) {
-    let mut client = server.client();
-    let failures = random_writes(count, sizes).iter().filter(|line| run(&mut client, line).unwrap().is_error()).count();
+    change_with(&mut server.client(), count, sizes);
+}
+
+fn change_with(client: &mut Client, count: usize, sizes: &[Size]) {
+    let failures = random_writes(count, sizes).iter().filter(|line| run(client, line).unwrap().is_error()).count();
     assert!(failures <= count / 10, "{failures} writes have failed");
 }
 
@@ -209,7 +212,8 @@ fn eviction_gives_all_memory_back() {
     let used = |client: &mut Client| client.info("memory", "used_memory").parse::<i64>().unwrap();
     let mut fill_and_evict = || {
         fill(&mut client, &USUAL);
-        change(&server, 500, &USUAL);
+        // A new connection could get another worker, which allocates its own statistics for each command.
+        change_with(&mut client, 500, &USUAL);
         for value_type in ValueType::ALL {
             let bytes = client.run(&format!("MEMORY USAGE {}", key(value_type, LARGE))).integer();
             assert!((130_000..500_000).contains(&bytes), "{value_type:?} has {bytes} bytes");
