@@ -12,7 +12,7 @@ import sys
 from math import isclose, isnan
 from random import Random
 
-from series_values import AGGREGATORS, words_of
+from series_values import AGGREGATORS, samples_of
 from servers import Server, follow, redis_with_series
 
 SERIES_COUNT = 10_000
@@ -52,11 +52,6 @@ def run(server, name, line):
 def create(server, name, retention):
     assert run(server, name, f"TS.CREATE {{s}} RETENTION {retention} DUPLICATE_POLICY LAST")
     assert run(server, name, "TS.CREATE {d}")
-
-
-def samples_of(server, key, *options):
-    words = words_of(server.client.raw("TS.RANGE", key, "-", "+", *options))
-    return dict(zip(map(int, words[::2]), map(float, words[1::2]), strict=True))
 
 
 def is_same(one, other):
@@ -100,9 +95,10 @@ def main():
         loaded.client("REPLICAOF", "NO", "ONE")
         for number, story in enumerate(stories):
             write(number, story.after, [redis, loaded])
-            buckets = [samples_of(server, f"d{number}") for server in (loaded, redis, cairn)]
+            buckets = [samples_of(server.client, f"d{number}") for server in (loaded, redis, cairn)]
             # For twa, a rule and a range can use different neighbors.
-            buckets += [samples_of(cairn, f"d{number}whole"), samples_of(cairn, f"s{number}whole", *story.aggregation)]
+            buckets.append(samples_of(cairn.client, f"d{number}whole"))
+            buckets.append(samples_of(cairn.client, f"s{number}whole", *story.aggregation))
             for fault in wrong_buckets(*buckets):
                 faults.append(f"{fault}: RETENTION {story.retention}; {story.before}; load; {story.after}")
     assert not faults, "\n".join([f"seed {seed}: {len(faults)} wrong buckets", *faults[:30]])

@@ -58,8 +58,8 @@ def settings(random):
     return f"ENCODING {encoding} CHUNK_SIZE {size} DUPLICATE_POLICY {random.choice(POLICIES)}{ignore}"
 
 
-def samples_of(client):
-    words = words_of(client.raw("TS.RANGE", "s", "-", "+"))
+def samples_of(client, key="s", *options):
+    words = words_of(client.raw("TS.RANGE", key, "-", "+", *options))
     return dict(zip(map(int, words[::2]), map(float, words[1::2]), strict=True))
 
 
