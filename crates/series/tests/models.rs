@@ -460,7 +460,7 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
         ("var.p", 0, "18=nan", "1 nan nan 1", ""),
         ("first", 0, "18=nan", "1", ""),
         ("max", 0, "18=nan", "1", ""),
-        // A delete has garbled the area, and another sample may have followed.
+        // After a delete, the area is invalid. In the second row, a sample was added after the delete.
         ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 0", "10=2"),
         ("twa", 0, "12=2 14=2", "1 3e19 14 2.0 10 0 12 14", "10=2"),
         ("twa", 0, "12=2 14=2", "1 99.0 14 2.0 10 20 12 20", "10=2"),
@@ -480,11 +480,11 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
 fn an_open_bucket_with_agreeing_fields_goes_on_as_in_redis() {
     // The count includes dropped samples.
     assert_eq!(buckets_after_load("count", 0, "18=1", "1 500.0", "25=2"), "10=500");
-    // No write has reached the rule. Old versions of Redis store 0 then.
+    // There was no write after the rule was created. Old versions of Redis then store 0.
     assert_eq!(buckets_after_load("last", 0, "12=5", "closed 0 0.0", "25=2"), "");
     // The rule was created after the first sample.
     assert_eq!(buckets_after_load("sum", 0, "12=5 18=nan", "0 0.0", "19=1 25=2"), "10=1");
-    // The NaN does not reach the next bucket.
+    // The stored NaN does not affect the next bucket.
     assert_eq!(buckets_after_load("twa", 0, "14=6 17=nan", "1 nan 17 nan 10 20 14 17", "22=2 70=2"), "10=NaN 20=2");
 }
 

@@ -1,29 +1,31 @@
 //! Repairs the open bucket of a rule that Redis has stored.
 //!
-//! After a late sample or a delete, Redis computes the numbers of the open bucket again, and skips no sample.
-//! It does not update the flag that says whether the bucket has samples. It updates the start of the bucket only if
-//! the bucket becomes empty. So the stored fields can contradict each other.
+//! Redis stores three things for this bucket: its start, a flag that says whether it has samples, and its state.
+//! After a late sample or a delete, Redis computes the state again. It then also uses samples that it should skip.
+//! It does not update the flag, and usually not the start. So the three can contradict each other.
 //!
-//! If the fields agree, they stay, and the bucket goes on as in Redis. The fields that Cairn stores always agree.
-//! Otherwise the numbers stay if they can be right. If they cannot, the bucket is computed from its samples.
-//! This is the last choice, because it loses dropped samples, and adds samples from before the rule.
+//! 1. If they agree, the load keeps them, and the bucket continues as in Redis. They always agree if Cairn wrote them.
+//! 2. Otherwise, if the state can be correct, the load keeps it and sets the flag and the start.
+//! 3. Otherwise the load computes the state from the samples.
+//!
+//! A computed state lacks dropped samples, and includes samples that were written before the rule. So it comes last.
 
 use crate::accumulator::{Accumulator, State};
 use crate::storage::Samples;
 use crate::{Rule, RuleResults};
 
-/// What the numbers of a stored state say about its bucket.
+/// Whether a bucket has samples, according to its stored state. The flag can say something else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Empty,
     Used,
-    /// The numbers fit both an empty and a used bucket, as a sum of 0 does.
+    /// The state does not show whether the bucket has samples. An example is a sum of 0.
     Unknown,
-    /// The area of `twa` does not fit its samples or its bucket. Redis can store this after a delete.
+    /// The state of `twa` is invalid: its area covers the wrong time. Redis can store this after a delete.
     Garbled,
 }
 
-/// Repairs the open bucket if its fields contradict each other. `samples` must show the expired samples too.
+/// Repairs the open bucket if its fields contradict each other. `samples` must include the expired ones.
 pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
     assert_eq!(samples.floor(), 0);
     let Some(newest) = samples.last() else {
@@ -55,7 +57,7 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
     rule.open = Some(open);
 }
 
-/// Returns false if a state with samples is certainly wrong. `computed` includes all stored samples of the bucket.
+/// Returns false if `state` is certainly wrong. `computed` is the result for all stored samples of the bucket.
 fn can_be_right(state: State, computed: &Accumulator) -> bool {
     match state {
         _ if !computed.has_samples => false,

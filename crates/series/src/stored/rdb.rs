@@ -148,7 +148,7 @@ pub(super) fn write_description(series: &Series, sample_count: usize, out: Out<'
 pub(super) struct Description {
     /// The series without its samples.
     pub(super) series: Series,
-    /// The content of the open bucket of each rule.
+    /// One entry for each rule, in the order of the rules.
     contents: Vec<Content>,
 }
 

@@ -39,8 +39,8 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
             [double(value), double(count), Field::Integer(has_overflowed.into())].into_iter().for_each(out);
         }
         State::Extremes { min, max } => {
-            // Redis leaves the marker of an empty bucket in the field that the aggregator does not need.
-            // If the needed value looks like the marker, the other one must show that the bucket has samples.
+            // An empty bucket has max = f64::MIN and min = f64::MAX. As in Redis, an unneeded field keeps that value.
+            // But if the needed field has its empty value too, the bucket would look empty. Then write both fields.
             let looks_empty = if aggregator == Aggregator::Min { min >= f64::MAX } else { max <= f64::MIN };
             let is_written = |unneeded_by| has_samples && (aggregator != unneeded_by || looks_empty);
             out(double(if is_written(Aggregator::Min) { max } else { f64::MIN }));
@@ -62,7 +62,7 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
     }
 }
 
-/// Returns a rule before its repair, and the content of its open bucket.
+/// Reads a rule, but does not repair it. The second result says whether its state has samples.
 pub(super) fn read(source: &mut impl Source, version: u8) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
@@ -75,7 +75,7 @@ pub(super) fn read(source: &mut impl Source, version: u8) -> Result<(Rule, Conte
     if version < VERSION_WITH_SHORT_STATES && matches!(state, State::Count(_) | State::Sum(_) | State::Last(_)) {
         source.integer()?;
     }
-    // An empty state has nothing to keep, except for the neighbor of a curve.
+    // Ignore an empty state, except that of `twa`: it can hold the last sample of the previous bucket.
     let is_open_curve = rule.open.is_some() && matches!(state, State::Curve(_));
     if content != Content::Empty || is_open_curve {
         rule.accumulator.state = state;
@@ -89,7 +89,7 @@ fn read_state(source: &mut impl Source, rule: &Rule) -> Result<(State, Content),
     Ok(match rule.accumulator.state {
         State::Count(_) => (State::Count(value), used_if(value != 0.0)),
         State::Sum(_) => (State::Sum(value), if value == 0.0 { Content::Unknown } else { Content::Used }),
-        // The value of an open rule can be from an earlier bucket.
+        // `last` keeps its value when a new bucket opens. So the value can belong to an earlier bucket.
         State::Last(_) if rule.open.is_some() => (State::Last(value), Content::Unknown),
         // A new rule has the value NaN, or 0 in old versions.
         State::Last(_) => (State::Last(value), used_if(!value.is_nan() && value != 0.0)),
