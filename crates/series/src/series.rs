@@ -316,7 +316,6 @@ impl Series {
 
     /// Lets the samples expire that are older than the retention, and shows the others.
     fn update_floor(&mut self) {
-        let newest = self.newest().filter(|_| self.settings.retention_ms > 0);
-        self.samples.set_floor(newest.map_or(0, |newest| newest.timestamp.saturating_sub(self.settings.retention_ms)));
+        self.samples.set_floor(self.newest().map_or(0, |newest| self.settings.floor(newest)));
     }
 }

@@ -43,6 +43,11 @@ pub struct Ignore {
 }
 
 impl Settings {
+    /// Returns the lowest timestamp that has not expired.
+    pub(crate) fn floor(&self, newest: Sample) -> u64 {
+        if self.retention_ms == 0 { 0 } else { newest.timestamp.saturating_sub(self.retention_ms) }
+    }
+
     pub const CHUNK_BYTES: RangeInclusive<u32> = 48..=1 << 20;
 
     pub(crate) fn check(&self) -> Result<(), Error> {

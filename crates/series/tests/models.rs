@@ -477,6 +477,24 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
 }
 
 #[test]
+fn the_load_adds_no_expired_sample_to_an_empty_min_max_or_range() {
+    for (aggregator, expected) in [("min", "10=5"), ("max", "10=5"), ("range", "10=0")] {
+        assert_eq!(buckets_after_load(aggregator, 3, "10=2 11=9 17=nan 16=nan", "1", "18=5 25=2"), expected);
+    }
+}
+
+#[test]
+fn extremes_that_only_look_empty_survive_the_load() {
+    let as_in_redis = format!("1 {:e} {:e}", f64::MIN, f64::MAX);
+    for (aggregator, value) in [("min", f64::MAX), ("max", f64::MIN)] {
+        let buckets = buckets_after_load(aggregator, 3, &format!("10={value} 17=nan"), &as_in_redis, "25=2");
+        assert_eq!(buckets, format!("10={value}"));
+    }
+    // A longer retention has made the sample visible again.
+    assert_eq!(buckets_after_load("min", 0, "10=2 17=nan", &as_in_redis, "25=2"), "10=2");
+}
+
+#[test]
 fn an_open_bucket_with_agreeing_fields_goes_on_as_in_redis() {
     // The count includes dropped samples.
     assert_eq!(buckets_after_load("count", 0, "18=1", "1 500.0", "25=2"), "10=500");

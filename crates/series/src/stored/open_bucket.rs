@@ -5,14 +5,14 @@
 //! It does not update the flag, and usually not the start. So the three can contradict each other.
 //!
 //! 1. If they agree, the load keeps them, and the bucket continues as in Redis. They always agree if Cairn wrote them.
-//! 2. Otherwise, if the state can be correct, the load keeps it and sets the flag and the start.
+//! 2. Otherwise, if the state can be correct, the load keeps it and corrects the flag and the start.
 //! 3. Otherwise the load computes the state from the samples.
 //!
 //! A computed state lacks dropped samples, and includes samples that were written before the rule. So it comes last.
 
 use crate::accumulator::{Accumulator, State};
-use crate::storage::Samples;
-use crate::{Rule, RuleResults};
+use crate::storage::{Finder, Samples};
+use crate::{Rule, RuleResults, Settings};
 
 /// Whether a bucket has samples, according to its stored state. The flag can say something else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) enum Content {
 }
 
 /// Repairs the open bucket if its fields contradict each other. `samples` must include the expired ones.
-pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
+pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples, settings: &Settings) {
     assert_eq!(samples.floor(), 0);
     let Some(newest) = samples.last() else {
         *rule = Rule::new(&rule.destination, rule.aggregator(), rule.buckets);
@@ -49,12 +49,22 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples) {
         return;
     }
     let computed = rule.accumulate(&open, samples, &mut RuleResults::default());
-    if matches!(content, Content::Used | Content::Unknown) && can_be_right(rule.accumulator.state, &computed) {
-        rule.accumulator.has_samples = true;
-    } else {
-        rule.accumulator = computed;
+    // After a late NaN, Redis computes the newest bucket without its expired samples. Cairn does the same.
+    let shows_only_nan =
+        || open.contains(&newest.timestamp) && Finder::new(samples).number_from(settings.floor(newest)).is_none();
+    let stored = &mut rule.accumulator;
+    match content {
+        Content::Used | Content::Unknown if can_be_right(stored.state, &computed) => stored.has_samples = true,
+        Content::Empty if can_trust_empty_state(&computed) && shows_only_nan() => stored.has_samples = false,
+        _ => *stored = computed,
     }
     rule.open = Some(open);
+}
+
+/// Returns true for `min`, `max` and `range`, because NaN cannot damage their state.
+/// Returns false if the bucket has a sample of ±1.8e308, because Redis marks an empty state with these values.
+fn can_trust_empty_state(computed: &Accumulator) -> bool {
+    matches!(computed.state, State::Extremes { min, max } if min > f64::MIN && max < f64::MAX)
 }
 
 /// Returns false if `state` is certainly wrong. `computed` is the result for all stored samples of the bucket.

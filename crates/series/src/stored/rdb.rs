@@ -119,7 +119,9 @@ impl Series {
             }
         }
         let samples = loader.finish();
-        series.rules.iter_mut().zip(contents).for_each(|(rule, content)| repair(rule, content, &samples));
+        for (rule, content) in series.rules.iter_mut().zip(contents) {
+            repair(rule, content, &samples, &series.settings);
+        }
         Ok(series.with_samples(samples))
     }
 }
