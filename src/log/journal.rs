@@ -204,7 +204,7 @@ impl Journal {
         }
         match self.core.start_lanes() {
             Err(error) if is_disk_full(&error) || open_files::is_exhausted(&error) => {
-                self.core.health.handle_error("starting the journal", &error);
+                self.core.handle_error("starting the journal", &error);
             }
             outcome => outcome?,
         }
@@ -278,7 +278,7 @@ impl Journal {
             return Ok(());
         }
         let reserved = lane.0.lock().reserve(core, bytes);
-        reserved.map_err(|error| core.health.handle_error("reserving space in the journal", &error))
+        reserved.map_err(|error| core.handle_error("reserving space in the journal", &error))
     }
 
     // ---- segments ------------------------------------------------------------------------------------------------
@@ -300,7 +300,7 @@ impl Journal {
         for lane in &core.lanes {
             let rotated = lane.0.lock().rotate(core, generation);
             rotated.inspect_err(|error| {
-                core.health.handle_error("sealing the segments of the journal", error);
+                core.handle_error("sealing the segments of the journal", error);
             })?;
         }
         let mut segments = Vec::new();
@@ -715,6 +715,20 @@ mod tests {
         journal.reserve(0, 96).unwrap();
         append(&journal, 0, 1, sequence + 1).unwrap();
         assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
+    }
+
+    #[test]
+    fn an_idle_journal_accepts_changes_again_after_a_refused_one() {
+        for error_number in [libc::ENOSPC, libc::EMFILE] {
+            let disk = SimulatedDisk::new(4, FILE_BYTES);
+            let journal = journal(&disk, |options| options.lanes = 1);
+            wait_until(|| journal.core.preallocator.is_sleeping());
+            // The change needs a new file, because it is larger than a segment.
+            disk.plan_failure(DiskOperation::Create, 0, 1, error_number);
+            assert!(journal.reserve(0, 20 << 10).is_err());
+            wait_until(|| journal.is_running());
+            journal.reserve(0, 20 << 10).unwrap();
+        }
     }
 
     #[test]

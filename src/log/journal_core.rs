@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use super::fsync::{FsyncPolicy, FsyncRounds};
 use super::journal::JournalOptions;
-use super::journal_health::JournalHealth;
+use super::journal_health::{JournalError, JournalHealth};
 use super::lane::PaddedLane;
 use super::lane::SEGMENT_OVERHEAD_BYTES;
 use super::preallocator::PreallocatorSignal;
@@ -90,6 +90,16 @@ pub struct SpareFiles {
 }
 
 impl JournalCore {
+    /// Handles a failed allocation: see [`JournalHealth::handle_error`]. Also ends the sleep of the preallocator,
+    /// because only that thread ends the states `Full` and `OutOfFiles`.
+    #[cold]
+    pub(super) fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
+        let refusal = self.health.handle_error(doing, error);
+        // `wake` could end the state `Full` at once. The persistence thread must see this state to start a checkpoint.
+        self.preallocator.end_sleep();
+        refusal
+    }
+
     pub fn appended_bytes(&self) -> u64 {
         let live = self.live_segments.lock();
         live.segments.iter().fold(live.released_bytes, |bytes, segment| bytes.wrapping_add(segment.end() as u64))

@@ -146,7 +146,7 @@ impl Lane {
         if self.generation != generation {
             switched = self.switch_generation(core, bytes, generation);
             if let Err(error) = &switched {
-                core.health.handle_error("starting a segment", error);
+                core.handle_error("starting a segment", error);
             }
         }
         let needed = self.writer.end() + bytes + SEALED_RECORD_BYTES;

@@ -2,8 +2,8 @@
 //!
 //! It fills the segment of each lane with zeros, up to `preallocate_bytes` after the last record. It also prepares the
 //! next segment of each lane: a file with a durable name, whose first part is preallocated. A lane wakes the thread
-//! when little space is left. If the disk is full or too many files are open, the thread tries again every 100
-//! milliseconds. When it succeeds, the journal accepts changes again.
+//! when little space is left. If the disk is full or too many files are open, the thread tries again within a second,
+//! and then every 100 milliseconds. When it succeeds, the journal accepts changes again.
 //!
 //! The thread has more tasks:
 //! - It updates how much free space the disk has.
@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::journal_core::JournalCore;
-use super::journal_health::is_disk_full;
+use super::journal_health::{JournalHealth, is_disk_full};
 use crate::base::clock;
 
 /// Time after which the thread runs again. If the journal has not grown meanwhile, the thread then sleeps until it is woken.
@@ -45,6 +45,8 @@ pub struct PreallocatorSignal {
 struct SignalState {
     is_woken: bool,
     is_stopped: bool,
+    /// True while the thread waits without a timeout.
+    is_sleeping: bool,
 }
 
 impl PreallocatorSignal {
@@ -59,6 +61,25 @@ impl PreallocatorSignal {
     pub fn stop(&self) {
         self.state.lock().is_stopped = true;
         self.changed.notify_one();
+    }
+
+    /// Makes a sleeping thread continue its regular checks. The caller must first change the state of the journal.
+    pub(super) fn end_sleep(&self) {
+        if self.is_sleeping() {
+            self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn is_sleeping(&self) -> bool {
+        self.state.lock().is_sleeping
+    }
+
+    /// Waits until `wake` or `stop` is called, or until the journal refuses changes.
+    fn sleep(&self, health: &JournalHealth) {
+        let mut state = self.state.lock();
+        state.is_sleeping = true;
+        self.changed.wait_while(&mut state, |state| !state.is_woken && !state.is_stopped && health.is_running());
+        state.is_sleeping = false;
     }
 
     /// Waits until `wake` or `stop` is called, or until the timeout. Returns false after `stop`.
@@ -128,19 +149,17 @@ pub fn run(core: &JournalCore) {
                 false
             }
             Err(error) => {
-                core.health.handle_error("preallocating the journal", &error);
+                core.handle_error("preallocating the journal", &error);
                 true
             }
         };
         let appended_bytes = core.appended_bytes();
-        let timeout = if has_readers || has_failed {
-            Duration::from_millis(RETRY_MS)
-        } else if is_due && checked_bytes.replace(appended_bytes) == Some(appended_bytes) {
-            Duration::MAX
-        } else {
-            Duration::from_millis(CHECK_PERIOD_MS)
-        };
-        if !core.preallocator.wait(timeout) {
+        let must_retry = has_readers || has_failed;
+        if !must_retry && is_due && checked_bytes.replace(appended_bytes) == Some(appended_bytes) {
+            core.preallocator.sleep(&core.health);
+        }
+        let timeout_ms = if must_retry { RETRY_MS } else { CHECK_PERIOD_MS };
+        if !core.preallocator.wait(Duration::from_millis(timeout_ms)) {
             return;
         }
     }

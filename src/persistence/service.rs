@@ -372,14 +372,16 @@ impl PersistenceService {
         let log = self.log.lock().clone();
         if let Some(log) = &log {
             log.journal.set_fsync_policy(fsync_policy(&config));
-            if log.journal.state() == JournalState::Full {
+            // Read the state first: `update_log_status` wakes the preallocator, which can end the state `Full`.
+            let is_full = log.journal.state() == JournalState::Full;
+            if is_full {
                 self.engine.feeds.replication_stream.free_ring_for_log();
             }
             let appended_bytes = log.journal.appended_bytes();
             let activity = self.state.lock().activity.update(appended_bytes, clock::steady_ms());
             self.update_log_status(Some(log));
             let tuning = CheckpointTuning::of(&self.state.lock().log_status, &config, activity);
-            if let Some(compact_all) = self.due_checkpoint(log, tuning.start_bytes) {
+            if let Some(compact_all) = self.due_checkpoint(log, is_full, tuning.start_bytes) {
                 // An error is in the status of the log.
                 if self.checkpoint(log, compact_all).is_ok() && activity == WriteActivity::Ended {
                     self.state.lock().activity.note_final_checkpoint(clock::steady_ms());
@@ -431,7 +433,7 @@ impl PersistenceService {
     /// - A checkpoint can run on a full disk: the journal leaves free space for it, and has a reserve file.
     /// - Compaction writes a new slot log before it removes the old one. If there is no space for both, this slot log
     ///   stays as it is, and the others are compacted.
-    fn due_checkpoint(&self, log: &LogStore, start_bytes: u64) -> Option<bool> {
+    fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
         let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
@@ -440,7 +442,7 @@ impl PersistenceService {
         // Pause for as long as the last compaction took, so that a large data set is not compacted all the time.
         let has_paused = now_ms >= state.compacted_ms + state.compaction_took_ms;
         let can_free_space = has_new_changes || !state.is_compacted;
-        if log.journal.state() == JournalState::Full && can_free_space && has_paused {
+        if is_full && can_free_space && has_paused {
             return Some(true);
         }
         let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
