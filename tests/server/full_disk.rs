@@ -473,6 +473,7 @@ fn a_store_into_the_journal_that_fails_is_an_error_and_no_crash() {
     };
     check_keys(&mut client);
     assert!(client.run("DEL key:0").error().starts_with("MISCONF"));
+    assert!(client.run("WAITAOF 1 0 0").error().starts_with("MISCONF"));
     server.kill();
     disk.empty();
     server = Server::start_on(&messages, &arguments);

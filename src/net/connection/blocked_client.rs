@@ -105,6 +105,12 @@ impl Connection {
                 }
                 reply.simple(SAVE_STARTED);
             }
+            BlockedOn::Fsync { ticket, is_local: true, .. }
+                if let Some(sink) = worker.effect_sink().filter(|it| it.has_failed() && !it.is_durable(ticket)) =>
+            {
+                let error = ReplyError::log_write_error(sink.stop_reason());
+                reply_unblock_error(worker, self.handle.last_command.load(Ordering::Relaxed), error, &mut reply);
+            }
             BlockedOn::Fsync { ticket, is_local, replica_count, offset, deadline_ms } => {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 let found = worker.engine.replication.replicas.count_with_durable_offset(offset);
