@@ -2,6 +2,7 @@
 
 use super::selection::Settings;
 use crate::commands::server;
+use crate::config::find_directive;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
 
@@ -22,9 +23,24 @@ const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FOR
     MAXEXPANSIONS MAXPREFIXEXPANSIONS MINPREFIX WORKERS";
 const UNLIMITED: u64 = i64::MAX as u64;
 
-/// FT.CONFIG GET | HELP option
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Value,
+    DescriptionAndValue,
+}
+
+/// FT.CONFIG GET option
 pub fn config_get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let is_selected = |name: &str| args[2] == b"*" || args[2].eq_ignore_ascii_case(name.as_bytes());
+    list_options(cx, args[2], Detail::Value)
+}
+
+/// FT.CONFIG HELP option
+pub fn config_help(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    list_options(cx, args[2], Detail::DescriptionAndValue)
+}
+
+fn list_options(cx: &mut Cx<'_>, option: &[u8], detail: Detail) -> CommandResult {
+    let is_selected = |name: &str| option == b"*" || option.eq_ignore_ascii_case(name.as_bytes());
     let rows: Vec<&Row> = OPTIONS.iter().filter(|(name, ..)| is_selected(name)).collect();
     let (settings, is_resp2) = (Settings::of(cx.config()), cx.reply.protocol == Protocol::Resp2);
     if is_resp2 {
@@ -32,11 +48,20 @@ pub fn config_get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else {
         cx.reply.map(rows.len())
     }
-    for (name, _, value) in rows {
+    for (name, directive, value) in rows {
         if is_resp2 {
-            cx.reply.array(2);
+            cx.reply.array(if detail == Detail::Value { 2 } else { 5 });
         }
         cx.reply.simple(name);
+        if detail == Detail::DescriptionAndValue {
+            let (directive, _) = find_directive(directive).expect("each option has a directive");
+            if !is_resp2 {
+                cx.reply.map(2);
+            }
+            cx.reply.simple("Description");
+            cx.reply.simple(directive.documentation.concat().trim());
+            cx.reply.simple("Value");
+        }
         cx.reply.bulk_text(&value(settings));
     }
     Ok(())

@@ -38,7 +38,7 @@ pub use cluster::{
     shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
     shards_refresh,
 };
-pub use config::{config_get, config_set};
+pub use config::{config_get, config_help, config_set};
 pub use define::{
     alias_add, alias_add_if_missing, alias_del, alias_del_if_present, alias_update, alter, alter_if_missing, create,
     create_if_missing, dictionary_add, dictionary_del, drop, drop_if_present, drop_index, drop_index_if_present,

@@ -271,7 +271,9 @@ fn plans_figures_and_directives_can_be_read() {
     assert_eq!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 2"), "+OK");
     assert_eq!(words(&mut server, "FT.CONFIG GET default_dialect"), "+DEFAULT_DIALECT 2");
     assert!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT 9").starts_with("-ERR CONFIG SET failed"));
-    assert_eq!(words(&mut server, "FT.CONFIG HELP DEFAULT_DIALECT"), "+DEFAULT_DIALECT 2");
+    let help = words(&mut server, "FT.CONFIG HELP *");
+    assert!(help.starts_with("+DEFAULT_DIALECT +Description +"), "{help}");
+    assert!(help.contains(" +Value 2 +MAXSEARCHRESULTS +Description +Limit for "), "{help}");
     assert!(words(&mut server, "FT.CONFIG SET DEFAULT_DIALECT").contains("arguments for 'ft.config|set'"));
 }
 

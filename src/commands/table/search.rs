@@ -173,8 +173,8 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("1.0.0", "Returns a directive of the indexes.", "O(1)")
                 .deprecated("8.0.0", "`CONFIG GET`")
                 .args(&[string("option")]),
-            row("help", 3, ADMIN | NOSCRIPT, search::config_get)
-                .doc("1.0.0", "Does the same as FT.CONFIG GET.", "O(1)")
+            row("help", 3, ADMIN | NOSCRIPT, search::config_help)
+                .doc("1.0.0", "Describes a directive of the indexes.", "O(1)")
                 .deprecated("8.0.0", "`CONFIG GET`")
                 .args(&[string("option")]),
             row("set", 4, ADMIN | NOSCRIPT, search::config_set)
