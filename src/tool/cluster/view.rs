@@ -222,11 +222,15 @@ pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result
     })
 }
 
-/// Returns what each working primary says about itself. Fails if a slot is open or has two owners.
+/// Returns what each working primary says about itself. Fails if a slot is open, has two owners, or has an owner
+/// without an address.
 pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, ToolError> {
     let mut known = read(&mut Client::connect(address, credentials)?)?;
     known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
     known.sort_by_key(|known| (known.ranges.first().map_or(u16::MAX, |(first, _)| *first), known.id.clone()));
+    if let Some(NodeView { id, .. }) = known.iter().find(|known| known.has("noaddr")) {
+        return Err(format!("the primary {id} has slots, but no address. Run: cairn cluster check {address}").into());
+    }
     let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
     for (known, report) in known.iter().zip(read_reports(&known, credentials)) {
         let own = report?.myself().filter(|own| own.id == known.id).cloned();
