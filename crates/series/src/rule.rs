@@ -50,17 +50,33 @@ impl Rule {
         self.open.as_ref().map(|open| Sample { timestamp: open.start, value: self.accumulator.value(open.end, None) })
     }
 
-    /// Handles a sample that is newer than all others.
-    pub(crate) fn after_append(&mut self, sample: Sample, results: &mut RuleResults) {
+    /// Handles a sample that is newer than all others. `samples` does not contain it yet.
+    pub(crate) fn before_append(&mut self, sample: Sample, samples: &Samples, results: &mut RuleResults) {
         if let Some(closed) = self.open.take_if(|open| sample.timestamp >= open.end) {
-            if self.accumulator.has_samples {
-                let value = self.accumulator.value(closed.end, Some(sample));
-                results.changes.push(self.change(Edit::Close(Sample { timestamp: closed.start, value })));
-            }
-            self.accumulator.start_next_bucket();
+            self.close(&closed, sample, samples, results);
         }
         let open = self.open.get_or_insert_with(|| self.buckets.around(sample.timestamp));
         self.accumulator.add(open.start, &[sample.timestamp], &[sample.value]);
+    }
+
+    /// Writes the bucket that was open, because the sample `new` is in a later one.
+    fn close(&mut self, bucket: &Range<u64>, new: Sample, samples: &Samples, results: &mut RuleResults) {
+        // After a delete, Redis can store an open bucket that has later samples. A curve must pass through them.
+        let later = samples.last().filter(|newest| self.accumulator.uses_neighbors() && newest.timestamp >= bucket.end);
+        if self.accumulator.has_samples {
+            let neighbor = later.and_then(|_| Finder::new(samples).at_or_after(bucket.end, |_| true)).unwrap_or(new);
+            let value = self.accumulator.value(bucket.end, Some(neighbor));
+            results.changes.push(self.change(Edit::Close(Sample { timestamp: bucket.start, value })));
+        }
+        if let Some(newest) = later {
+            let newest_bucket = self.buckets.around(newest.timestamp);
+            self.accumulator = self.accumulate(&newest_bucket, samples, results);
+            results.may_differ_in_redis = true;
+            if newest_bucket.contains(&new.timestamp) {
+                return;
+            }
+        }
+        self.accumulator.start_next_bucket();
     }
 
     /// Returns the value that the samples give the bucket of a timestamp. Returns `None` unless that bucket is closed.

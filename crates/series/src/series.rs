@@ -138,10 +138,10 @@ impl Series {
                 }
             }
             _ => {
+                self.rules.iter_mut().for_each(|rule| rule.before_append(sample, &self.samples, &mut results));
                 self.samples.push(sample);
                 self.ignore_base = None;
                 self.update_floor();
-                self.rules.iter_mut().for_each(|rule| rule.after_append(sample, &mut results));
             }
         }
         Ok(Added::Stored(results))

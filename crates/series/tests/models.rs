@@ -413,7 +413,7 @@ fn a_write_corrects_a_closed_bucket_that_has_nan() {
 
 /// Returns the buckets that a rule writes after a load. Samples are written as `12=6`.
 /// Before the load, `as_in_redis` replaces the fields of the rule from its flag on. Its doubles must not look like
-/// integers. If it begins with `closed`, the rule has no open bucket.
+/// integers. If it begins with `closed`, the rule has no open bucket. With `early`, the open bucket is the one at 0.
 fn buckets_after_load(aggregator: &str, retention_ms: u64, before: &str, as_in_redis: &str, after: &str) -> String {
     let add_all = |series: &mut Series, samples: &str| {
         let pairs = samples.split_whitespace().map(|sample| sample.split_once('=').unwrap());
@@ -424,10 +424,11 @@ fn buckets_after_load(aggregator: &str, retention_ms: u64, before: &str, as_in_r
     add_all(&mut source, before);
     let mut fields = fields_of(&source, b"key");
     let flag = 5 + fields.iter().position(|field| *field == Stored::Text(b"d".into())).unwrap();
-    if as_in_redis.starts_with("closed") {
-        fields[flag - 1] = Stored::Integer(u64::MAX);
+    let mut words = as_in_redis.split_whitespace().peekable();
+    if let Some(start) = words.next_if(|word| ["closed", "early"].contains(word)) {
+        fields[flag - 1] = Stored::Integer(if start == "closed" { u64::MAX } else { 0 });
     }
-    for (field, word) in fields[flag..].iter_mut().zip(as_in_redis.trim_start_matches("closed").split_whitespace()) {
+    for (field, word) in fields[flag..].iter_mut().zip(words) {
         *field = word.parse().map_or(Stored::Double(word.parse::<f64>().unwrap().to_bits()), Stored::Integer);
     }
 
@@ -467,6 +468,9 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
         ("twa", 0, "12=2 14=2", "closed 0 99.0 0 0.0 0 10 0 10 1 0", "10=2"),
         // The area is from a later bucket.
         ("twa", 0, "12=2 14=2", "1 99.0 22 5.0 20 30 20 22", "10=2"),
+        // A delete has opened an earlier bucket, and the state is that of the newest one.
+        ("sum", 0, "8=5 12=7", "early 0 7.0", "0=5"),
+        ("min", 0, "8=5 19=nan", "early 1", "0=5"),
         // The first write after the creation of the rule was late.
         ("sum", 0, "14=1 12=5", "closed 0 6.0", "10=6"),
         ("avg", 0, "14=nan 12=5", "closed 0 nan 2.0", "10=5"),
@@ -481,6 +485,14 @@ fn the_load_adds_no_expired_sample_to_an_empty_min_max_or_range() {
     for (aggregator, expected) in [("min", "10=5"), ("max", "10=5"), ("range", "10=0")] {
         assert_eq!(buckets_after_load(aggregator, 3, "10=2 11=9 17=nan 16=nan", "1", "18=5 25=2"), expected);
     }
+}
+
+#[test]
+fn a_loaded_curve_passes_through_the_samples_after_its_open_bucket() {
+    let garbled = "early 1 99.0";
+    assert_eq!(buckets_after_load("twa", 0, "8=4 12=nan", garbled, "25=2 35=2"), "0=4 20=2");
+    assert_eq!(buckets_after_load("twa", 0, "8=4 10=2", garbled, "25=2 35=2"), "0=3 20=2");
+    assert_eq!(buckets_after_load("twa", 0, "8=4 10=6", garbled, "15=2 25=2"), "0=5 10=3");
 }
 
 #[test]

@@ -50,10 +50,11 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples, setti
     }
     let computed = rule.accumulate(&open, samples, &mut RuleResults::default());
     // After a late NaN, Redis computes the newest bucket without its expired samples. Cairn does the same.
-    let shows_only_nan =
-        || open.contains(&newest.timestamp) && Finder::new(samples).number_from(settings.floor(newest)).is_none();
+    let shows_only_nan = || Finder::new(samples).number_from(settings.floor(newest)).is_none();
     let stored = &mut rule.accumulator;
     match content {
+        // After a delete, Redis can store the start of one bucket with the state of a later one.
+        _ if !open.contains(&newest.timestamp) => *stored = computed,
         Content::Used | Content::Unknown if can_be_right(stored.state, &computed) => stored.has_samples = true,
         Content::Empty if can_trust_empty_state(&computed) && shows_only_nan() => stored.has_samples = false,
         _ => *stored = computed,
