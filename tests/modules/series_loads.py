@@ -6,6 +6,10 @@
 Each series gets the same writes in Redis and in a Cairn that loads nothing. Where the two agree, the Cairn that has
 loaded the series must agree too. Elsewhere it must follow one of them, or have the value of all samples.
 So a wrong value passes if Redis has it too. crates/series/tests/models.rs lists the states that must be repaired.
+
+One case has another rule. A late write drops an open bucket whose usable samples have expired, in both servers.
+The stored form does not show this write, so the load can bring the bucket back. From this bucket on, the loaded series
+must equal its twin without a retention.
 """
 
 import sys
@@ -44,14 +48,15 @@ class Story:
         return f"TS.ADD {{s}} {self.time} {value}"
 
 
-def run(server, name, line):
-    """Returns true if the server has accepted the write."""
-    return not server.client.raw(*line.format(s=f"s{name}", d=f"d{name}").split()).startswith(b"-")
+def run(server, name, lines):
+    """Returns for each reply whether it is a success. Redis sometimes sends an extra reply, so PING marks the end."""
+    text = "".join(f"{line}\r\n" for line in [*lines, "PING"])
+    server.client.socket.sendall(text.format(s=f"s{name}", d=f"d{name}").encode())
+    return [not reply.startswith(b"-") for reply in iter(server.client.read, b"+PONG\r\n")]
 
 
 def create(server, name, retention):
-    assert run(server, name, f"TS.CREATE {{s}} RETENTION {retention} DUPLICATE_POLICY LAST")
-    assert run(server, name, "TS.CREATE {d}")
+    assert all(run(server, name, [f"TS.CREATE {{s}} RETENTION {retention} DUPLICATE_POLICY LAST", "TS.CREATE {d}"]))
 
 
 def is_same(one, other):
@@ -61,11 +66,15 @@ def is_same(one, other):
     return isnan(one) and isnan(other) or isclose(one, other, abs_tol=1e-6)
 
 
-def wrong_buckets(found, in_redis, in_cairn, *of_all_samples):
+def wrong_buckets(found, in_redis, in_cairn, in_twin, in_range):
+    follows_twin = False
     for time in sorted({*found, *in_redis, *in_cairn}):
         allowed = [in_redis.get(time), in_cairn.get(time)]
-        if not is_same(*allowed):
-            allowed += [buckets.get(time) for buckets in of_all_samples]
+        follows_twin |= allowed == [None, None]
+        if follows_twin:
+            allowed = [in_twin.get(time)]
+        elif not is_same(*allowed):
+            allowed += [in_twin.get(time), in_range.get(time)]
         if not any(is_same(found.get(time), value) for value in allowed):
             yield f"bucket {time} is {found.get(time)}, not one of {allowed}"
 
@@ -79,11 +88,11 @@ def main():
     with redis, Server(binary) as cairn, Server(binary) as loaded:
 
         def write(number, lines, others):
-            for line in lines:
-                for server in others:
-                    run(server, number, line)
-                if run(cairn, number, line):
-                    assert run(cairn, f"{number}whole", line)
+            for server in others:
+                replies = run(server, number, lines)
+                assert server is redis or len(replies) == len(lines)
+            accepted = [line for line, is_ok in zip(lines, run(cairn, number, lines), strict=True) if is_ok]
+            assert all(run(cairn, f"{number}whole", accepted))
 
         for number, story in enumerate(stories):
             create(redis, number, story.retention)
