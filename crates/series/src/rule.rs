@@ -59,9 +59,9 @@ impl Rule {
         self.accumulator.add(open.start, &[sample.timestamp], &[sample.value]);
     }
 
-    /// Writes the bucket that was open, because the sample `new` is in a later one.
+    /// Writes the bucket that was open, and prepares the accumulator for the bucket of the sample `new`.
     fn close(&mut self, bucket: &Range<u64>, new: Sample, samples: &Samples, results: &mut RuleResults) {
-        // After a delete, Redis can store an open bucket that has later samples. A curve must pass through them.
+        // After a delete, Redis can store an open bucket that has later samples. `twa` needs them as neighbors.
         let later = samples.last().filter(|newest| self.accumulator.uses_neighbors() && newest.timestamp >= bucket.end);
         if self.accumulator.has_samples {
             let neighbor = later.and_then(|_| Finder::new(samples).at_or_after(bucket.end, |_| true)).unwrap_or(new);

@@ -63,7 +63,7 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples, setti
 }
 
 /// Returns true for `min`, `max` and `range`, because NaN cannot damage their state.
-/// Returns false if the bucket has a sample of ±1.8e308, because Redis marks an empty state with these values.
+/// The exception is a bucket with a sample of ±1.8e308: Redis marks an empty state with these values.
 fn can_trust_empty_state(computed: &Accumulator) -> bool {
     matches!(computed.state, State::Extremes { min, max } if min > f64::MIN && max < f64::MAX)
 }
