@@ -157,11 +157,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
     let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
         let (name, id) = (&node.address, &node.id);
-        if node.has("noaddr") && node.slot_count() == 0 {
-            report(
-                format!("Another node has the address of {id}."),
-                act(format!("cairn cluster remove {id} {any_node}")),
-            );
+        if node.has("noaddr") && (node.slot_count() == 0 || replicas_of(nodes, node).next().is_none()) {
+            let remedy = match node.slot_count() {
+                0 => format!("cairn cluster remove {id} {any_node}"),
+                _ => format!(
+                    "Start it with its old data directory, or start one of its replicas. Only if all are lost for \
+                     good: send CLUSTER FORGET {id} to each node, check again, and restore its keys from a backup."
+                ),
+            };
+            report(format!("Another node has the address of {id}."), act(remedy));
             continue;
         }
         if node.is_silent() {
@@ -324,6 +328,14 @@ mod tests {
         let problems = find_problems(&nodes, &[Err("refused".into()), Ok(report)], "a:1");
         assert_eq!(problems[0].what, "The cluster is down: 1 of 1 primaries do not answer a:1.");
         assert!(problems[1].remedy.to_string().contains("FAILOVER TAKEOVER") && problems.len() == 2);
+    }
+
+    #[test]
+    fn a_lost_primary_without_a_replica_is_named_by_its_id() {
+        let nodes = [node("b", "master,fail,noaddr", None, &[(0, 16_383)])];
+        let problem = find_problems(&nodes, &[Err("refused".into())], "a:1").pop().unwrap();
+        assert_eq!(problem.what, "Another node has the address of b.");
+        assert!(problem.remedy.to_string().contains("CLUSTER FORGET b "));
     }
 
     #[test]
