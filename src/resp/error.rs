@@ -26,6 +26,9 @@ pub enum ReplyError {
 }
 
 impl ReplyError {
+    pub(crate) const WAITAOF_WITHOUT_LOG: ReplyError =
+        ReplyError::new("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+
     /// Creates an error from its text. The text starts with the code, for example `ERR`.
     pub const fn new(text: &'static str) -> ReplyError {
         ReplyError::Text(Cow::Borrowed(text))

@@ -514,6 +514,17 @@ fn a_shutdown_that_fails_changes_nothing() {
     check(&mut client, "SET key other => +OK");
 }
 
+#[test]
+fn a_blocked_waitaof_fails_when_the_log_is_turned_off() {
+    let server = Server::start();
+    let (mut blocked, mut other) = (server.client(), server.client());
+    check(&mut blocked, "SET key value => +OK");
+    blocked.send_line("WAITAOF 1 1 0");
+    wait_until("the client waits", || other.info("clients", "blocked_clients") == "1");
+    check(&mut other, "WAITAOF 1 0 0 => [:1 :0]\nCONFIG SET appendonly no => +OK");
+    assert!(blocked.reply().error().ends_with("appendonly is disabled."));
+}
+
 /// With every policy, clients get their replies, and WAITAOF returns whether the writes are on the disk.
 #[test]
 fn writes_and_waitaof_with_every_fsync_policy() {

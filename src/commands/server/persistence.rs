@@ -89,7 +89,7 @@ pub fn waitaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let Some(sink) = cx.worker.effect_sink() else {
         if locally {
-            return Err(ReplyError::new("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
+            return Err(ReplyError::WAITAOF_WITHOUT_LOG);
         }
         return block_on_fsync(cx, 0, false, replicas, deadline_ms);
     };

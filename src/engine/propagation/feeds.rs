@@ -66,6 +66,8 @@ impl<'e> FeedChanges<'e> {
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
         self.engine.feeds.replication_stream.stop_storing();
         self.divert_log(log);
+        // WAITAOF must notice that its log is gone.
+        self.engine.replication.replicas.wake_waiting_clients();
     }
 
     /// Sends effects to another receiver, which must write to the same log. Unlike [`FeedChanges::set_log`], this does

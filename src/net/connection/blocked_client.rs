@@ -105,27 +105,24 @@ impl Connection {
                 }
                 reply.simple(SAVE_STARTED);
             }
-            BlockedOn::Fsync { ticket, is_local: true, .. }
-                if let Some(sink) = worker.effect_sink().filter(|it| it.has_failed() && !it.is_durable(ticket)) =>
-            {
-                let error = ReplyError::log_write_error(sink.stop_reason());
-                reply_unblock_error(worker, self.handle.last_command.load(Ordering::Relaxed), error, &mut reply);
-            }
             BlockedOn::Fsync { ticket, is_local, replica_count, offset, deadline_ms } => {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 let found = worker.engine.replication.replicas.count_with_durable_offset(offset);
                 let durable = worker.effect_sink().is_some_and(|sink| sink.is_durable(ticket));
                 let over = unblock_reason.is_some() || deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
-                if !over && (is_local && !durable || found < replica_count) {
+                if is_local && let Some(error) = fsync_error(worker, ticket) {
+                    reply_unblock_error(worker, self.handle.last_command.load(Ordering::Relaxed), error, &mut reply);
+                } else if !over && (is_local && !durable || found < replica_count) {
                     if let Some(sink) = worker.effect_sink().filter(|_| is_local && !durable) {
                         sink.wake_when_durable(ticket, cx.waker());
                     }
                     wake_at(&mut self.wait_timer, cx, deadline_ms, now_ms);
                     return true;
+                } else {
+                    reply.array(2);
+                    reply.integer(i64::from(durable));
+                    reply.integer(found as i64);
                 }
-                reply.array(2);
-                reply.integer(i64::from(durable));
-                reply.integer(found as i64);
             }
             BlockedOn::Keys(ref blocked_client) => {
                 let Some(reason) = blocked_client.poll(now_ms, &worker.engine) else {
@@ -300,4 +297,10 @@ fn reply_unblock_error(worker: &Worker, command: u16, error: ReplyError, reply: 
     worker.engine.statistics.count_error(error.code());
     worker.stats.commands[usize::from(command)].failed_calls.add(1);
     reply.error(&error);
+}
+
+/// Returns the error of WAITAOF if the log is off, or has failed before it has synced the ticket.
+fn fsync_error(worker: &Worker, ticket: u64) -> Option<ReplyError> {
+    let Some(sink) = worker.engine.effect_sink() else { return Some(ReplyError::WAITAOF_WITHOUT_LOG) };
+    (sink.has_failed() && !sink.is_durable(ticket)).then(|| ReplyError::log_write_error(sink.stop_reason()))
 }
