@@ -48,7 +48,7 @@ pub const SCARCE_BYTES_MIN: u64 = 1 << 20;
 /// Time after a checkpoint until the journal notices that there is free space again.
 const SPACE_NOTICED_MS: u64 = 500;
 /// Longest time that a write waits for space on a full disk.
-const SPACE_WAIT_MS_MAX: u64 = 10_000;
+pub(crate) const SPACE_WAIT_MS_MAX: u64 = 10_000;
 
 /// Work in the background. Only one job of each kind runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,8 +13,9 @@ use super::scripts;
 use super::spec::{MAY_REPLICATE, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::clock;
 use crate::engine::clients::pause::PauseKind;
+use crate::engine::clients::session::SpaceWait;
 use crate::engine::locks::lock_timeout;
-use crate::engine::persistence_state::restriction;
+use crate::engine::persistence_state::{SPACE_WAIT_MS_MAX, restriction};
 use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
 
@@ -174,10 +175,17 @@ impl BatchRunner<'_> {
         }
     }
 
-    /// Returns true if the disk is full and a checkpoint is about to free space.
+    /// Returns true if the disk is full and a checkpoint is about to free space. Each request has its own deadline,
+    /// because the freed space can be enough for other writes, but never for this one.
     fn may_wait_for_space(self, session: &Session) -> bool {
         let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
-        is_full && !session.waits_for_locks && self.engine.persistence.frees_space()
+        let (command_count, now_ms) = (session.handle.commands_total.get(), clock::steady_ms());
+        let begun = session.space_wait.get().filter(|wait| wait.command_count == command_count);
+        let wait = begun.unwrap_or(SpaceWait { command_count, deadline_ms: now_ms + SPACE_WAIT_MS_MAX });
+        let may_wait =
+            is_full && !session.waits_for_locks && now_ms < wait.deadline_ms && self.engine.persistence.frees_space();
+        session.space_wait.set(may_wait.then_some(wait));
+        may_wait
     }
 
     /// Returns true if the server has just begun to load a data set. Then the request waits, so that clients do not

@@ -258,6 +258,10 @@ impl Journal {
     #[inline]
     pub fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         self.core.health.check_writable()?;
+        if bytes > self.core.options.preallocate_bytes && bytes <= EFFECT_BYTES_MAX {
+            let checked = self.core.check_space_for_large_change(lane, bytes);
+            checked.map_err(|error| self.core.handle_error("reserving space for a large change", &error))?;
+        }
         self.reserve_space(lane, bytes)
     }
 
@@ -715,6 +719,29 @@ mod tests {
         journal.reserve(0, 96).unwrap();
         append(&journal, 0, 1, sequence + 1).unwrap();
         assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
+    }
+
+    #[test]
+    fn a_large_change_needs_space_for_its_checkpoint_too() {
+        let disk = SimulatedDisk::new(4, FILE_BYTES);
+        let journal = journal(&disk, |options| options.lanes = 1);
+        wait_until(|| journal.core.preallocator.is_sleeping());
+        let free_bytes = 96 << 10;
+        disk.set_capacity(disk.total_bytes().unwrap() - disk.free_bytes().unwrap() + free_bytes);
+        assert_eq!(journal.reserve(0, 50 << 10), Err(JournalError::Full));
+        assert_eq!(disk.free_bytes().unwrap(), free_bytes);
+        wait_until(|| journal.reserve(0, 20 << 10).is_ok());
+    }
+
+    #[test]
+    fn a_rotation_allocates_no_space_for_a_refused_change() {
+        let disk = SimulatedDisk::new(4, FILE_BYTES);
+        let journal = journal(&disk, |options| options.lanes = 1);
+        append(&journal, 0, 1, 1).unwrap();
+        wait_until(|| journal.core.preallocator.is_sleeping());
+        disk.set_capacity(32 << 10);
+        assert_eq!(journal.reserve_for_rest(0, 50 << 10), Err(JournalError::Full));
+        assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1)]);
     }
 
     #[test]

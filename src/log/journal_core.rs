@@ -95,7 +95,7 @@ impl JournalCore {
     #[cold]
     pub(super) fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
         let refusal = self.health.handle_error(doing, error);
-        // `wake` could end the state `Full` at once. The persistence thread must see this state to start a checkpoint.
+        // The preallocator does not retry at once, so the persistence thread has time to see the state `Full`.
         self.preallocator.end_sleep();
         refusal
     }
@@ -152,6 +152,21 @@ impl JournalCore {
             self.check_free_space(self.checkpoint_space_bytes() + self.unreleased_bytes() as usize)?;
         }
         file.preallocate(target, self.preallocation(target))
+    }
+
+    /// Fails unless the disk has space for two copies of a change: one in the journal, and one for its checkpoint.
+    /// Without this check, one change could take the space that all later checkpoints need.
+    #[cold]
+    pub(super) fn check_space_for_large_change(&self, lane: usize, bytes: usize) -> io::Result<()> {
+        let missing_bytes = bytes.saturating_sub(self.lanes[lane].0.lock().writer.available_bytes());
+        if missing_bytes == 0 {
+            return Ok(());
+        }
+        let needed = missing_bytes + bytes + self.checkpoint_space_bytes() + self.unreleased_bytes() as usize;
+        match self.check_free_space(needed) {
+            Err(_) if self.delete_spare_files() => self.check_free_space(needed),
+            checked => checked,
+        }
     }
 
     /// Returns how many bytes the journal leaves free for checkpoints: a base amount plus the length of the largest

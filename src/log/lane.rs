@@ -119,11 +119,15 @@ impl Lane {
         Ok(())
     }
 
-    /// Makes sure that this many bytes can be appended, even after a rotation.
+    /// Makes sure that this many bytes can be appended, even after a rotation. After an error, the previous
+    /// reservation stays.
     #[inline]
     pub fn reserve(&mut self, core: &JournalCore, bytes: usize) -> io::Result<()> {
-        self.reserved_bytes = bytes;
-        if self.fits_fast_path(core, bytes) { Ok(()) } else { self.make_room(core, bytes) }
+        let previous = mem::replace(&mut self.reserved_bytes, bytes);
+        if self.fits_fast_path(core, bytes) {
+            return Ok(());
+        }
+        self.make_room(core, bytes).inspect_err(|_| self.reserved_bytes = previous)
     }
 
     #[inline]

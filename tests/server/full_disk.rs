@@ -286,6 +286,29 @@ fn a_new_server_takes_writes_on_a_small_disk() {
     check(&mut server.client(), "SET key value => +OK");
 }
 
+/// The first value fits on the disk, but not twice. The second does not fit at all.
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_write_that_is_too_large_for_the_disk_is_refused_and_the_others_go_on() {
+    let Some(disk) = small_disk("a_write_that_is_too_large_for_the_disk", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let (mut large, mut small) = (server.client(), server.client());
+    for bytes in [50 << 20, 100 << 20] {
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| large.command(&["SET", "large", &"x".repeat(bytes)]));
+            // These writes start new checkpoints. The large write must not wait for them without end.
+            while !writer.is_finished() {
+                small.run("INCR count");
+            }
+            assert!(writer.join().expect("a reply").error().starts_with("MISCONF"));
+        });
+        wait_until("small writes work", || !small.run("INCR count").is_error());
+        assert!(disk.free_bytes() > IMAGE_BYTES / 2, "{} bytes are free", disk.free_bytes());
+    }
+    assert_eq!(large.command(&["SET", "large", &"x".repeat(10 << 20)]), Reply::ok());
+}
+
 /// The log has all acknowledged writes. So a service manager can stop the server, although its final snapshot fails.
 #[test]
 #[ignore = "slow: make slow-tests runs it"]

@@ -1,5 +1,6 @@
 //! The state of a client that lasts from one command to the next. Only the client's connection uses it.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -203,6 +204,8 @@ pub struct Session {
     pub unacknowledged: Unacknowledged,
     /// True if the next write was already delayed once, because checkpoints are slower than the writes.
     pub throttled: bool,
+    /// The latest wait for disk space.
+    pub(crate) space_wait: Cell<Option<SpaceWait>>,
     /// The client's positions in the queues for slots, while long commands block its next request.
     pub slot_reservation: Option<Box<SlotReservation>>,
     /// True if commands wait for locks without a time limit. Used for commands that cannot be retried later.
@@ -217,6 +220,15 @@ pub struct Session {
     pub accepts_attachments: bool,
     /// The large strings of the replies that the connection has not taken yet.
     pub attachments: Attachments,
+}
+
+/// The wait of one request for disk space.
+#[derive(Clone, Copy)]
+pub(crate) struct SpaceWait {
+    /// Number of commands that the client has run before this request.
+    pub(crate) command_count: u64,
+    /// A value of `clock::steady_ms`.
+    pub(crate) deadline_ms: u64,
 }
 
 impl Session {
@@ -269,6 +281,7 @@ impl Session {
             blocked_on: None,
             unacknowledged: Unacknowledged::default(),
             throttled: false,
+            space_wait: Cell::new(None),
             slot_reservation: None,
             waits_for_locks: false,
             has_published: false,
