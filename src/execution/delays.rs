@@ -175,8 +175,8 @@ impl BatchRunner<'_> {
         }
     }
 
-    /// Returns true if the disk is full and a checkpoint is about to free space. Each request has its own deadline,
-    /// because the freed space can be enough for other writes, but never for this one.
+    /// Returns true if the disk is full and a checkpoint is about to free space. Stores a deadline for the request,
+    /// because checkpoints can free too little space for a large write.
     fn may_wait_for_space(self, session: &Session) -> bool {
         let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
         let (command_count, now_ms) = (session.handle.commands_total.get(), clock::steady_ms());

@@ -254,7 +254,7 @@ impl Journal {
     /// if the change is small and the preallocator has enough space ready.
     ///
     /// A record needs `record::record_bytes(record::effect_bytes(arguments))` bytes. Fails if `bytes` is more than a
-    /// record can have.
+    /// record can have, or if a large change would leave no space for its checkpoint.
     #[inline]
     pub fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         self.core.health.check_writable()?;

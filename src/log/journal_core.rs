@@ -95,7 +95,7 @@ impl JournalCore {
     #[cold]
     pub(super) fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
         let refusal = self.health.handle_error(doing, error);
-        // The preallocator does not retry at once, so the persistence thread has time to see the state `Full`.
+        // The preallocator first waits for one period, so the persistence thread can see the state `Full`.
         self.preallocator.end_sleep();
         refusal
     }
@@ -154,8 +154,8 @@ impl JournalCore {
         file.preallocate(target, self.preallocation(target))
     }
 
-    /// Fails unless the disk has space for two copies of a change: one in the journal, and one for its checkpoint.
-    /// Without this check, one change could take the space that all later checkpoints need.
+    /// Fails if the lane must allocate space for a change, and the disk cannot also hold its copy for the checkpoint.
+    /// Locks the lane, and deletes the spare files if space is short. Does not count the reservations of other lanes.
     #[cold]
     pub(super) fn check_space_for_large_change(&self, lane: usize, bytes: usize) -> io::Result<()> {
         let missing_bytes = bytes.saturating_sub(self.lanes[lane].0.lock().writer.available_bytes());

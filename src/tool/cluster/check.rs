@@ -161,8 +161,8 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
             let remedy = match node.slot_count() {
                 0 => format!("cairn cluster remove {id} {any_node}"),
                 _ => format!(
-                    "Start it with its old data directory, or start one of its replicas. Only if all are lost for \
-                     good: send CLUSTER FORGET {id} to each node, check again, and restore its keys from a backup."
+                    "Start a node of its shard with its old data directory. Only if that data is lost for good: send \
+                     CLUSTER FORGET {id} to the remaining nodes, check again, add the new node, and restore a backup."
                 ),
             };
             report(format!("Another node has the address of {id}."), act(remedy));
