@@ -95,7 +95,7 @@ impl JournalCore {
     #[cold]
     pub(super) fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
         let refusal = self.health.handle_error(doing, error);
-        // The preallocator first waits for one period, so the persistence thread can see the state `Full`.
+        // The preallocator retries after one second, so the persistence thread has time to see the state `Full`.
         self.preallocator.end_sleep();
         refusal
     }

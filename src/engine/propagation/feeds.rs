@@ -66,7 +66,7 @@ impl<'e> FeedChanges<'e> {
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
         self.engine.feeds.replication_stream.stop_storing();
         self.divert_log(log);
-        // WAITAOF must notice that its log is gone.
+        // Wake the clients in WAITAOF, so that they get an error if the log is off now.
         self.engine.replication.replicas.wake_waiting_clients();
     }
 

@@ -299,7 +299,7 @@ fn reply_unblock_error(worker: &Worker, command: u16, error: ReplyError, reply: 
     reply.error(&error);
 }
 
-/// Returns the error of WAITAOF if the log is off, or has failed before it has synced the ticket.
+/// Returns the error of WAITAOF if the log is off, or if the log failed before it synced the client's writes.
 fn fsync_error(worker: &Worker, ticket: u64) -> Option<ReplyError> {
     let Some(sink) = worker.engine.effect_sink() else { return Some(ReplyError::WAITAOF_WITHOUT_LOG) };
     (sink.has_failed() && !sink.is_durable(ticket)).then(|| ReplyError::log_write_error(sink.stop_reason()))

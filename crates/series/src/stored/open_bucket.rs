@@ -8,7 +8,7 @@
 //! 2. Otherwise, if the state can be correct, the load keeps it and corrects the flag and the start.
 //! 3. Otherwise the load computes the state from the samples.
 //!
-//! A computed state lacks dropped samples, and includes samples that were written before the rule. So it comes last.
+//! Step 3 is the last choice: its result lacks dropped samples, and includes samples that are older than the rule.
 
 use crate::accumulator::{Accumulator, State};
 use crate::storage::{Finder, Samples};

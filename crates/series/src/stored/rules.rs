@@ -40,7 +40,7 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
         }
         State::Extremes { min, max } => {
             // An empty bucket has max = f64::MIN and min = f64::MAX. As in Redis, an unneeded field keeps that value.
-            // But if the needed field has its empty value too, the bucket would look empty. Then write both fields.
+            // If the real minimum or maximum equals that value, write both fields. Otherwise the bucket looks empty.
             let looks_empty = if aggregator == Aggregator::Min { min >= f64::MAX } else { max <= f64::MIN };
             let is_written = |unneeded_by| has_samples && (aggregator != unneeded_by || looks_empty);
             out(double(if is_written(Aggregator::Min) { max } else { f64::MIN }));
