@@ -6,10 +6,6 @@
 Each series gets the same writes in Redis and in a Cairn that loads nothing. Where the two agree, the Cairn that has
 loaded the series must agree too. Elsewhere it must follow one of them, or have the value of all samples.
 So a wrong value passes if Redis has it too. crates/series/tests/models.rs lists the states that must be repaired.
-
-One case has another rule. A late write drops an open bucket whose usable samples have expired, in both servers.
-Except for min, max and range, the stored form does not show this write. So the load can bring the bucket back.
-It must then have the same value as in a twin without a retention. With twa, so must the next bucket.
 """
 
 import sys
@@ -66,17 +62,11 @@ def is_same(one, other):
     return isnan(one) and isnan(other) or isclose(one, other, abs_tol=1e-6)
 
 
-def wrong_buckets(story, found, in_redis, in_cairn, in_twin, in_range):
-    aggregator, times = story.aggregation[1], sorted({*found, *in_redis, *in_cairn})
-    as_in_twin = []
-    if (returned := found.keys() - {*in_redis, *in_cairn}) and aggregator not in ("min", "max", "range"):
-        as_in_twin = times[times.index(min(returned)) :][: 2 if aggregator == "twa" else 1]
-    for time in times:
+def wrong_buckets(found, in_redis, in_cairn, *of_all_samples):
+    for time in sorted({*found, *in_redis, *in_cairn}):
         allowed = [in_redis.get(time), in_cairn.get(time)]
-        if time in as_in_twin:
-            allowed = [in_twin.get(time)]
-        elif not is_same(*allowed):
-            allowed += [in_twin.get(time), in_range.get(time)]
+        if not is_same(*allowed):
+            allowed += [buckets.get(time) for buckets in of_all_samples]
         if not any(is_same(found.get(time), value) for value in allowed):
             yield f"bucket {time} is {found.get(time)}, not one of {allowed}"
 
@@ -110,7 +100,7 @@ def main():
             # For twa, a rule and a range can use different neighbors.
             buckets.append(samples_of(cairn.client, f"d{number}whole"))
             buckets.append(samples_of(cairn.client, f"s{number}whole", *story.aggregation))
-            for fault in wrong_buckets(story, *buckets):
+            for fault in wrong_buckets(*buckets):
                 faults.append(f"{fault}: RETENTION {story.retention}; {story.before}; load; {story.after}")
     assert not faults, "\n".join([f"seed {seed}: {len(faults)} wrong buckets", *faults[:30]])
     print(f"ok  {len(stories)} loaded series\n1 passed, 0 failed")

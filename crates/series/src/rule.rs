@@ -156,9 +156,21 @@ impl Rule {
         results.may_differ_in_redis |= !self.accumulator.has_samples;
         self.open = samples.last().map(|newest| self.buckets.around(newest.timestamp));
         self.accumulator = match &self.open {
-            Some(open) => self.accumulate(open, samples, results),
+            Some(open) => self.accumulate_open(open, samples, results),
             None => Accumulator::new(self.aggregator()),
         };
+    }
+
+    /// Leaves out the expired samples, as Redis does. But where a skipped sample damages the state of Redis, it uses
+    /// all stored samples. So a late NaN erases no number, and the result equals that of the repair at a load.
+    fn accumulate_open(&self, open: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
+        let mut of_bucket = RuleResults::default();
+        let accumulator = self.accumulate(open, samples, &mut of_bucket);
+        results.may_differ_in_redis |= of_bucket.may_differ_in_redis;
+        if of_bucket.may_differ_in_redis && self.reaches_expired_samples(open, samples) {
+            return self.accumulate(open, &samples.with_expired(), results);
+        }
+        accumulator
     }
 
     /// Gives a closed bucket its current value. If Redis computes the same value, it replaces any stored one.
@@ -179,8 +191,13 @@ impl Rule {
 
     /// Returns true if expired samples can affect the new value of a bucket, even if they did not affect the old one.
     fn needs_expired_samples(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
+        !matches!(self.accumulator.state, State::Count(_) | State::Sum(_) | State::Last(_))
+            && self.reaches_expired_samples(bucket, samples)
+    }
+
+    /// Returns true if an expired sample is in the bucket, or can be its neighbor.
+    fn reaches_expired_samples(&self, bucket: &Range<u64>, samples: &Samples) -> bool {
         match self.accumulator.state {
-            State::Count(_) | State::Sum(_) | State::Last(_) => false,
             State::Curve(_) => samples.has_expired() && Finder::new(samples).number_before(bucket.start).is_none(),
             _ => samples.has_expired_from(bucket.start),
         }
@@ -190,16 +207,25 @@ impl Rule {
     fn compute(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Option<f64> {
         let (accumulator, mut neighbor) = (self.accumulate(bucket, samples, results), None);
         if accumulator.uses_neighbors() {
-            neighbor = Finder::new(samples).at_or_after(bucket.end, |value| results.accepts_neighbor(value));
+            neighbor = Finder::new(samples).at_or_after(bucket.end, |_| true);
+            results.may_differ_in_redis |= neighbor.is_some_and(|it| it.value.is_nan());
         }
         accumulator.has_samples.then(|| accumulator.value(bucket.end, neighbor))
+    }
+
+    /// Returns the sample from which `twa` enters a bucket. As for appended samples, a bucket with only NaN gives none.
+    fn neighbor_before(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Option<Sample> {
+        let mut finder = Finder::new(samples);
+        let previous = finder.before(bucket.start, |_| true)?;
+        // Redis accepts NaN as a neighbor.
+        results.may_differ_in_redis |= previous.value.is_nan();
+        finder.number_before(bucket.start).filter(|it| self.buckets.around(previous.timestamp).contains(&it.timestamp))
     }
 
     pub(crate) fn accumulate(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
         let mut accumulator = Accumulator::new(self.aggregator());
         if accumulator.uses_neighbors() {
-            accumulator
-                .set_neighbor(Finder::new(samples).before(bucket.start, |value| results.accepts_neighbor(value)));
+            accumulator.set_neighbor(self.neighbor_before(bucket, samples, results));
         }
         let (mut has_skipped, mut first, mut last) = (false, None, None);
         let _ = samples.scan(&(bucket.start..=bucket.end - 1), Direction::Forward, |timestamps, values| {
@@ -216,13 +242,5 @@ impl Rule {
             _ => has_skipped,
         };
         accumulator
-    }
-}
-
-impl RuleResults {
-    /// Returns false for NaN, and notes that Redis would accept it.
-    fn accepts_neighbor(&mut self, value: f64) -> bool {
-        self.may_differ_in_redis |= value.is_nan();
-        !value.is_nan()
     }
 }

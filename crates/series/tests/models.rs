@@ -444,15 +444,19 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
         ("avg", 0, "19=nan 10=6", "0 nan 2.0", "10=6"),
         ("avg", 3, "19=nan 18=6", "0 nan 2.0", "10=6"),
         ("avg", 3, "12=nan 11=6 19=nan", "0 nan 2.0", "10=6"),
+        ("var.p", 3, "12=nan 10=2 11=6 19=nan 19=nan", "0 nan nan 1", "10=4"),
         ("countnan", 0, "12=1 10=nan", "0 2.0", "10=1"),
         ("countnan", 0, "19=1", "0 1.0", ""),
         ("countnan", 3, "19=1 18=1", "0 2.0", ""),
         ("count", 3, "19=nan 18=nan 17=1", "0 3.0", "10=1"),
+        ("countnan", 3, "10=nan 11=nan 19=1 17=nan", "0 2.0", "10=3"),
         // The numbers are from an earlier bucket.
         ("sum", 0, "18=nan", "0 6.0", ""),
         // Only the flag is missing. The numbers stay, with or without the expired sample.
         ("sum", 3, "12=nan 12=6 19=nan", "0 6.0", "10=6"),
         ("sum", 3, "12=nan 12=6 19=nan 19=1", "0 1.0", "10=1"),
+        ("count", 3, "12=nan 12=6 19=nan 19=1", "0 1.0", "10=1"),
+        ("count", 3, "12=nan 12=6 19=nan", "0 1.0", "10=1"),
         ("sum", 0, "12=nan 12=0", "0 0.0", "10=0"),
         ("last", 0, "12=nan 12=6", "0 6.0", "10=6"),
         // A delete has left the flag set.
@@ -481,10 +485,52 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
 }
 
 #[test]
-fn the_load_adds_no_expired_sample_to_an_empty_min_max_or_range() {
-    for (aggregator, expected) in [("min", "10=5"), ("max", "10=5"), ("range", "10=0")] {
-        assert_eq!(buckets_after_load(aggregator, 3, "10=2 11=9 17=nan 16=nan", "1", "18=5 25=2"), expected);
+fn a_late_nan_erases_no_expired_number_from_the_open_bucket() {
+    for aggregator in "sum avg min max range count first last var.p twa".split(' ') {
+        for after in ["25=2", "18=5 25=2"] {
+            let expected = bucket_after(aggregator, &format!("r=3 5=1 10=2 11=9 17=nan {after}")).unwrap();
+            let found = bucket_after(aggregator, &format!("r=3 5=1 10=2 11=9 17=nan 16=nan {after}"));
+            assert_eq!(found, Some(expected), "{aggregator} {after}");
+        }
     }
+    // After these writes, Redis stores an empty state.
+    let as_in_redis = format!("1 {:e} {:e}", f64::MIN, f64::MAX);
+    for (aggregator, expected) in [("min", "10=2"), ("max", "10=9"), ("range", "10=7")] {
+        assert_eq!(buckets_after_load(aggregator, 3, "10=2 11=9 17=nan 16=nan", &as_in_redis, "18=5 25=2"), expected);
+    }
+}
+
+#[test]
+fn a_repeated_sample_does_not_change_a_time_weighted_average() {
+    let mut random = Random::new();
+    for _ in 0..300 {
+        let (mut source, mut destination) = (series_of([]), series_of([]));
+        source.add_rule(b"d", Aggregator::TimeWeightedAverage, Buckets::new(10, 0).unwrap()).unwrap();
+        let (mut samples, mut time) = (Vec::new(), 0);
+        for _ in 0..12 {
+            time += random.pick(&[1, 4, 11, 25]);
+            samples.push((time, random.pick(&[1.0, 7.0, f64::NAN])));
+            for (timestamp, value) in [samples[samples.len() - 1], random.pick(&samples)] {
+                add(&mut source, timestamp, value).iter().for_each(|change| apply(&mut destination, change));
+            }
+        }
+        let query = aggregated(&[Aggregator::TimeWeightedAverage], source.rules()[0].buckets(), false);
+        let mut expected = bits_of(&source, &query);
+        expected.pop_if(|last| last.0 + 10 > time);
+        assert_eq!(all_bits(&destination), expected, "{samples:?}");
+    }
+}
+
+#[test]
+fn a_count_that_the_load_cannot_judge_goes_on_as_in_redis() {
+    let before = "10=nan 10=1 14=nan 14=1 18=nan";
+    assert_eq!(buckets_after_load("count", 3, before, "0 1.0", "25=2"), "");
+    assert_eq!(buckets_after_load("count", 3, before, "0 1.0", "19=1 25=2"), "10=2");
+}
+
+#[test]
+fn the_load_gives_an_empty_curve_no_late_neighbor() {
+    assert_eq!(buckets_after_load("twa", 0, "12=nan 9=50", "1", "14=2 25=2"), "10=2");
 }
 
 #[test]

@@ -49,6 +49,11 @@ impl Samples {
         self.floor = floor;
     }
 
+    /// Returns a copy that also shows the expired samples. It shares the sealed blocks.
+    pub(crate) fn with_expired(&self) -> Self {
+        Self { floor: 0, ..self.clone() }
+    }
+
     fn oldest_stored_timestamp(&self) -> Option<u64> {
         self.blocks.front().map(|block| block.first).or(self.tail.first().map(|sample| sample.timestamp))
     }

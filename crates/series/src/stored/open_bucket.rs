@@ -4,13 +4,16 @@
 //! After a late sample or a delete, Redis computes the state again. It then also uses samples that it should skip.
 //! It does not update the flag, and usually not the start. So the three can contradict each other.
 //!
-//! 1. If they agree, the load keeps them, and the bucket continues as in Redis. They always agree if Cairn wrote them.
-//! 2. Otherwise, if the state can be correct, the load keeps it and corrects the flag and the start.
-//! 3. Otherwise the load computes the state from the samples.
+//! If they agree, the load keeps them, and the bucket continues as in Redis. No write in Cairn makes them disagree.
+//! Otherwise the load restores what Cairn would have after the same writes:
 //!
-//! Step 3 is the last choice: its result lacks dropped samples, and includes samples that are older than the rule.
+//! - If the state is right, it corrects only the flag and the start.
+//! - If the state is wrong, it computes it from all stored samples, like `Rule::accumulate_open`.
+//! - If it cannot decide, it changes nothing.
 
-use crate::accumulator::{Accumulator, State};
+use std::ops::Range;
+
+use crate::accumulator::State;
 use crate::storage::{Finder, Samples};
 use crate::{Rule, RuleResults, Settings};
 
@@ -21,7 +24,7 @@ pub(super) enum Content {
     Used,
     /// The state does not show whether the bucket has samples. An example is a sum of 0.
     Unknown,
-    /// The state of `twa` is invalid: its area covers the wrong time. Redis can store this after a delete.
+    /// The state is invalid: the area of `twa` covers the wrong time, or the only sample of a variance is NaN.
     Garbled,
 }
 
@@ -49,33 +52,58 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples, setti
         return;
     }
     let computed = rule.accumulate(&open, samples, &mut RuleResults::default());
-    // After a late NaN, Redis computes the newest bucket without its expired samples. Cairn does the same.
-    let shows_only_nan = || Finder::new(samples).number_from(settings.floor(newest)).is_none();
-    let stored = &mut rule.accumulator;
-    match content {
+    let verdict = match content {
         // After a delete, Redis can store the start of one bucket with the state of a later one.
-        _ if !open.contains(&newest.timestamp) => *stored = computed,
-        Content::Used | Content::Unknown if can_be_right(stored.state, &computed) => stored.has_samples = true,
-        Content::Empty if can_trust_empty_state(&computed) && shows_only_nan() => stored.has_samples = false,
-        _ => *stored = computed,
+        _ if !open.contains(&newest.timestamp) => Verdict::Wrong,
+        Content::Used | Content::Unknown if computed.has_samples => judge(rule, &open, samples, settings),
+        Content::Empty if !computed.has_samples => Verdict::Right,
+        _ => Verdict::Wrong,
+    };
+    match verdict {
+        Verdict::Right => rule.accumulator.has_samples = computed.has_samples,
+        Verdict::Wrong => rule.accumulator = computed,
+        Verdict::Undecidable => return,
     }
     rule.open = Some(open);
 }
 
-/// Returns true for `min`, `max` and `range`, because NaN cannot damage their state.
-/// The exception is a bucket with a sample of ±1.8e308: Redis marks an empty state with these values.
-fn can_trust_empty_state(computed: &Accumulator) -> bool {
-    matches!(computed.state, State::Extremes { min, max } if min > f64::MIN && max < f64::MAX)
+/// Whether a stored state is the one that Cairn would have after the same writes.
+enum Verdict {
+    Right,
+    Wrong,
+    /// It depends on the order of the writes, which the stored form does not show.
+    Undecidable,
 }
 
-/// Returns false if `state` is certainly wrong. `computed` is the result for all stored samples of the bucket.
-fn can_be_right(state: State, computed: &Accumulator) -> bool {
-    match state {
-        _ if !computed.has_samples => false,
-        State::Count(count) => matches!(computed.state, State::Count(most) if count <= most),
-        State::Sum(value) | State::First(value) | State::Last(value) => !value.is_nan(),
-        State::Average { value: sum, .. } | State::Moments { sum, .. } => !sum.is_nan(),
-        State::Extremes { .. } => true,
-        State::Curve(curve) => !curve.area.is_nan() && curve.previous.is_some_and(|last| !last.value.is_nan()),
+/// Judges a state whose flag is missing. The open bucket must have the newest sample, and a usable one.
+fn judge(rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings) -> Verdict {
+    let has_nan = match rule.accumulator.state {
+        State::Count(count) => return judge_count(count, rule, open, samples, settings),
+        State::Sum(value) | State::First(value) | State::Last(value) => value.is_nan(),
+        State::Average { value: sum, .. } | State::Moments { sum, .. } => sum.is_nan(),
+        State::Extremes { .. } => false,
+        State::Curve(curve) => curve.area.is_nan() || curve.previous.is_none_or(|last| last.value.is_nan()),
+    };
+    if has_nan { Verdict::Wrong } else { Verdict::Right }
+}
+
+/// Redis has counted all samples within the retention. This was right only if all of them were usable.
+/// No usable sample was appended later, because that sets the flag. So a right count ends at the last usable sample.
+fn judge_count(count: f64, rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings) -> Verdict {
+    let mut finder = Finder::new(samples);
+    let mut usable_before = |end| finder.before(end, |value| rule.aggregator().uses(value));
+    let last = usable_before(open.end).expect("the bucket has a usable sample");
+    let counted = open.start.max(settings.floor(last))..last.timestamp + 1;
+    let is_partial = usable_before(counted.start).is_some_and(|older| open.contains(&older.timestamp));
+
+    let mut results = RuleResults::default();
+    if rule.accumulate(&counted, samples, &mut results).value(counted.end, None) != count || results.may_differ_in_redis
+    {
+        Verdict::Wrong
+    } else if is_partial && samples.last().is_some_and(|newest| newest.timestamp > last.timestamp) {
+        // A later count with skipped samples can give the same number.
+        Verdict::Undecidable
+    } else {
+        Verdict::Right
     }
 }

@@ -104,8 +104,8 @@ fn read_state(source: &mut impl Source, rule: &Rule) -> Result<(State, Content),
         }
         State::Moments { .. } => {
             let (squares, count) = (source.double()?, source.integer()?);
-            // Redis can count a NaN. If that is the only sample, the bucket is empty.
-            (State::Moments { sum: value, squares, count }, used_if(count > 1 || (count == 1 && !value.is_nan())))
+            let content = if count == 1 && value.is_nan() { Content::Garbled } else { used_if(count > 0) };
+            (State::Moments { sum: value, squares, count }, content)
         }
         State::Curve(_) => {
             let previous = Sample { timestamp: source.integer()?, value: source.double()? };
