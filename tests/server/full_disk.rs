@@ -309,6 +309,16 @@ fn a_write_that_is_too_large_for_the_disk_is_refused_and_the_others_go_on() {
     assert_eq!(large.command(&["SET", "large", &"x".repeat(10 << 20)]), Reply::ok());
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_script_reserves_the_space_for_its_argument_once() {
+    let Some(disk) = small_disk("a_script_reserves_the_space", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let (script, value) = ("return redis.call('SET', KEYS[1], ARGV[1])", "x".repeat(IMAGE_BYTES as usize / 4));
+    assert_eq!(server.client().command(&["EVAL", script, "1", "key", &value]), Reply::ok());
+}
+
 /// The log has all acknowledged writes. So a service manager can stop the server, although its final snapshot fails.
 #[test]
 #[ignore = "slow: make slow-tests runs it"]

@@ -280,8 +280,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         let mut bytes = request_effect_bytes(args);
         if !self.limits.has_written {
             // Also reserves space for the arguments of the script and for small writes. So most scripts that have begun
-            // to write can finish, even if the disk becomes full.
-            self.advance_bytes = request_effect_bytes(self.args) + ADVANCE_BYTES;
+            // to write can finish, even if the disk becomes full. This write usually consists of these arguments.
+            self.advance_bytes = request_effect_bytes(self.args).saturating_sub(bytes) + ADVANCE_BYTES;
             bytes += self.advance_bytes;
         } else if !self.is_single_call {
             let reserved = bytes.min(self.advance_bytes);
