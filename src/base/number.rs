@@ -53,17 +53,52 @@ const DIGIT_PAIRS: [u8; 200] = {
 #[inline]
 pub fn write_digits(buffer: &mut [u8], end: usize, number: u64) -> usize {
     let (mut at, mut rest) = (end, number);
+    let pair = |number: usize| [DIGIT_PAIRS[2 * number], DIGIT_PAIRS[2 * number + 1]];
+    while rest >= 10_000 {
+        let four = (rest % 10_000) as usize;
+        rest /= 10_000;
+        at -= 4;
+        buffer[at..at + 4].copy_from_slice([pair(four / 100), pair(four % 100)].as_flattened());
+    }
     while rest >= 10 {
-        let pair = (rest % 100) as usize * 2;
-        rest /= 100;
         at -= 2;
-        buffer[at..at + 2].copy_from_slice(&DIGIT_PAIRS[pair..pair + 2]);
+        buffer[at..at + 2].copy_from_slice(&pair((rest % 100) as usize));
+        rest /= 100;
     }
     if rest > 0 || at == end {
         at -= 1;
         buffer[at] = b'0' + rest as u8;
     }
     at
+}
+
+/// Appends the digits of `number`. It writes them in place, because a copy would wait for the small stores.
+#[inline]
+pub fn append_digits(out: &mut Vec<u8>, number: u64) {
+    let end = out.len() + 1 + number.checked_ilog10().unwrap_or(0) as usize;
+    out.extend_from_slice(&[0; 1 + u64::MAX.ilog10() as usize]);
+    out.truncate(end);
+    write_digits(out, end, number);
+}
+
+/// Appends the text of [`format_double`], but is faster for a number with up to three decimal places. In rare cases,
+/// Redis writes more digits for such a number.
+#[inline]
+pub fn append_measurement(out: &mut Vec<u8>, value: f64) {
+    let thousandths = (value.abs() * 1000.0 + 0.5) as i64;
+    if !(0..1 << 48).contains(&thousandths) || thousandths as f64 / 1000.0 != value.abs() {
+        return out.extend_from_slice(DoubleText::new(value).as_bytes());
+    }
+    if value.is_sign_negative() {
+        out.push(b'-');
+    }
+    append_digits(out, thousandths as u64 / 1000);
+    let fraction = (thousandths % 1000) as u32;
+    let places = [fraction / 100, fraction / 10 % 10, fraction % 10].map(|digit| b'0' + digit as u8);
+    out.extend_from_slice(&[b'.', places[0], places[1], places[2]]);
+    let zero_count: usize = [10, 100, 1000].map(|unit| usize::from(fraction.is_multiple_of(unit))).iter().sum();
+    // An integer also loses the point.
+    out.truncate(out.len() - zero_count - usize::from(fraction == 0));
 }
 
 /// Length of the longest decimal text of an `i64`: a sign and 19 digits.
@@ -129,22 +164,6 @@ impl DoubleText {
         DoubleText::with_limit(value, DOUBLE_AS_INTEGER_MAX)
     }
 
-    /// Like [`DoubleText::new`], but faster for a number with up to three decimal places. In rare cases, Redis writes
-    /// more digits for such a number.
-    pub fn of_measurement(value: f64) -> DoubleText {
-        let (size, mut text) = (value.abs(), DoubleText::default());
-        let mut decimal = Decimal { digits: (size * 1000.0 + 0.5) as u64, exponent: -3 };
-        if !(1..1 << 48).contains(&decimal.digits) || decimal.digits as f64 / 1000.0 != size {
-            return DoubleText::new(value);
-        }
-        while decimal.exponent < 0 && decimal.digits.is_multiple_of(10) {
-            decimal = Decimal { digits: decimal.digits / 10, exponent: decimal.exponent + 1 };
-        }
-        text.push_sign(value);
-        text.push_decimal(decimal);
-        text
-    }
-
     fn with_limit(value: f64, integer_max: f64) -> DoubleText {
         let (size, mut text) = (value.abs(), DoubleText::default());
         if value.is_nan() {
@@ -172,9 +191,9 @@ impl DoubleText {
 
     #[inline]
     fn push(&mut self, parts: &[&[u8]]) {
-        for byte in parts.iter().copied().flatten() {
-            self.buffer[self.len] = *byte;
-            self.len += 1;
+        for part in parts {
+            self.buffer[self.len..][..part.len()].copy_from_slice(part);
+            self.len += part.len();
         }
     }
 
@@ -235,7 +254,19 @@ mod tests {
         let numbers =
             (-3000..3000).flat_map(|number| [1.0, 10.0, 1000.0, 7.0, 1e-9, 1e9].map(|it| f64::from(number) / it));
         for value in numbers.chain([-0.0, f64::INFINITY, f64::NAN, f64::MAX, f64::MIN_POSITIVE]) {
-            assert_eq!(DoubleText::of_measurement(value).as_str(), format_double(value));
+            let mut text = b"+".to_vec();
+            append_measurement(&mut text, value);
+            assert_eq!(text, format!("+{}", format_double(value)).as_bytes());
+        }
+    }
+
+    #[test]
+    fn digits_of_each_length_are_appended() {
+        let powers = (0..20).map(|exponent| 10u64.pow(exponent));
+        for number in powers.flat_map(|power| [power - 1, power, power + 1, u64::MAX / power]).chain(0..20_000) {
+            let mut text = b":".to_vec();
+            append_digits(&mut text, number);
+            assert_eq!(text, format!(":{number}").as_bytes());
         }
     }
 

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::error::ReplyError;
-use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, DoubleText};
+use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, DoubleText, append_digits, append_measurement};
 
 /// The protocol version of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -204,7 +204,10 @@ impl<'a> ReplyWriter<'a> {
     #[inline(never)]
     fn long_header(&mut self, kind: u8, number: i64) {
         self.out.push(kind);
-        self.out.extend_from_slice(DecimalText::new(number).as_bytes());
+        if number < 0 {
+            self.out.push(b'-');
+        }
+        append_digits(self.out, number.unsigned_abs());
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -373,6 +376,18 @@ impl<'a> ReplyWriter<'a> {
             return;
         }
         self.double_text(DoubleText::new(value).as_str());
+    }
+
+    /// Writes the value of a sample of a time series. RESP2 clients get a simple string.
+    #[inline]
+    pub fn measurement(&mut self, value: f64) {
+        match self.protocol {
+            Protocol::Resp2 if value.is_nan() => return self.simple("NaN"),
+            Protocol::Resp2 => self.out.push(b'+'),
+            Protocol::Resp3 => self.out.push(b','),
+        }
+        append_measurement(self.out, value);
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// Writes a floating point number that is already formatted.

@@ -5,7 +5,6 @@ use cairn_series::{Direction, Labels, Query, Rows, Sample, Series};
 use super::links::{self, Links};
 use super::options::{ReadOptions, error};
 use super::{MISSING, WRONG_TYPE, wrong_arity};
-use crate::base::number::DoubleText;
 use crate::commands::REPLY_BYTES_MAX;
 use crate::commands::arguments::is_word;
 use crate::engine::CommandKeyspace;
@@ -32,18 +31,10 @@ fn found<'k>(keyspace: &'k CommandKeyspace<'_>, key: &[u8]) -> &'k Series {
 }
 
 #[inline]
-fn write_value(reply: &mut ReplyWriter<'_>, value: f64) {
-    match reply.protocol {
-        Protocol::Resp3 => reply.double_text(DoubleText::of_measurement(value).as_str()),
-        Protocol::Resp2 if value.is_nan() => reply.simple("NaN"),
-        Protocol::Resp2 => reply.simple_bytes(DoubleText::of_measurement(value).as_bytes()),
-    }
-}
-
 fn write_row(reply: &mut ReplyWriter<'_>, timestamp: u64, values: &[f64]) {
     reply.array(1 + values.len());
     reply.unsigned(timestamp.min(i64::MAX as u64));
-    values.iter().for_each(|value| write_value(reply, *value));
+    values.iter().for_each(|value| reply.measurement(*value));
 }
 
 /// Fails if the rows need more than `bytes_max` bytes.

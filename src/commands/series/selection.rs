@@ -121,7 +121,9 @@ impl<'a> Selection<'a> {
             part.members.push(Member { key: key.to_vec(), label_value: value.to_vec(), rows });
             return if part.bytes > REPLY_BYTES_MAX { Err(REPLY_TOO_LARGE) } else { Ok(()) };
         }
-        let mut bytes = Vec::new();
+        // Most series have about as many rows as the previous one.
+        let previous_bytes = part.replies.last().map_or(0, |(_, bytes)| bytes.len());
+        let mut bytes = Vec::with_capacity(previous_bytes + previous_bytes / 4);
         let reply = &mut ReplyWriter::new(&mut bytes, self.protocol);
         match self.kind {
             Kind::Keys => {}
