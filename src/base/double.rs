@@ -4,14 +4,29 @@
 /// underflow to zero.
 #[inline]
 pub fn parse_double(text: &[u8]) -> Option<f64> {
-    if let 1..=15 = text.len()
-        && text.iter().all(u8::is_ascii_digit)
-    {
-        // Up to 15 digits fit exactly into a double.
-        return Some(text.iter().fold(0u64, |sum, digit| sum * 10 + u64::from(digit - b'0')) as f64);
+    if let Some(value) = parse_short_decimal(text) {
+        return Some(value);
     }
     let (value, in_range) = parse_lenient(text)?;
     in_range.then_some(value)
+}
+
+/// Parses up to 15 bytes of digits with an optional point. The digits and their power of ten fit exactly into doubles,
+/// so the division gives the nearest double.
+#[inline]
+fn parse_short_decimal(text: &[u8]) -> Option<f64> {
+    if text.len() > 15 || !text.first()?.is_ascii_digit() {
+        return None;
+    }
+    let (mut digits, mut divisor) = (0i64, None);
+    for byte in text {
+        match byte {
+            b'0'..=b'9' => (digits, divisor) = (digits * 10 + i64::from(byte - b'0'), divisor.map(|it| it * 10)),
+            b'.' if divisor.is_none() => divisor = Some(1i64),
+            _ => return None,
+        }
+    }
+    Some(divisor.map_or(digits as f64, |divisor| digits as f64 / divisor as f64))
 }
 
 /// Parses the limit of a range, such as a score in ZRANGEBYSCORE. Unlike [`parse_double`], allows leading white space.
@@ -95,6 +110,17 @@ fn parse_hexadecimal(text: &[u8]) -> Option<(f64, bool)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_decimals_are_rounded_like_other_numbers() {
+        for number in 0..100_000u64 {
+            let mut text = format!("{:020}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            text.drain(..2 + number as usize % 18);
+            text.insert(number as usize / 18 % (text.len() + 1), '.');
+            assert_eq!(parse_double(text.as_bytes()), text.parse().ok(), "{text}");
+        }
+        assert_eq!((parse_double(b"1.2.3"), parse_double(b"1..")), (None, None));
+    }
 
     #[test]
     fn texts_are_parsed_like_in_c() {

@@ -141,10 +141,18 @@ impl<'a> Operation<'a> {
             Operation::Apply(Edit::Delete(span)) => watch_expired_samples(cx, key, Some(*span.start()), run),
             _ => run(cx),
         }?;
-        if outcome.ignored.is_none() && cx.keyspace.pending_effects.are_needed() {
-            self.with_words(|words| log(cx, "TS._EDIT", key, words));
+        if outcome.ignored.is_none() {
+            self.log(cx, key);
         }
         Ok(outcome)
+    }
+
+    /// Gives the log the effect of an operation that has changed the key.
+    #[inline]
+    pub fn log(&self, cx: &mut Cx<'_>, key: &[u8]) {
+        if cx.keyspace.pending_effects.are_needed() {
+            self.with_words(|words| log(cx, "TS._EDIT", key, words));
+        }
     }
 }
 

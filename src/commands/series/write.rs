@@ -57,41 +57,60 @@ fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolic
 /// TS.ADD key timestamp value [option ...]
 pub fn add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, sample) = (args[1], parse_sample(args[2], args[3], cx.keyspace.wall_ms)?);
-    let ignored = match add_within_buckets(cx, args, sample)? {
-        Some(Added::Stored(results)) => {
-            assert!(results.changes.is_empty(), "no rule has left its bucket");
-            if results.may_differ_in_redis {
-                note_other_result(cx);
-            }
-            cx.engine().on_newer_write(Feature::TimeSeries);
+    let ignored = match add_within_buckets(cx, key, sample, &args[4..])? {
+        // The command itself is its effect.
+        Attempt::Stored(_) => {
             if args[2] == b"*" {
                 cx.keyspace.effect.replace_argument(2, DecimalText::new(sample.timestamp as i64).as_bytes());
             }
             None
         }
-        Some(Added::Ignored { newest_timestamp }) => Some(newest_timestamp),
-        None => add_with_links(cx, args, sample)?,
+        Attempt::Ignored { newest_timestamp } => Some(newest_timestamp),
+        Attempt::Unhandled => add_with_links(cx, args, sample)?,
     };
     cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add", key);
     cx.reply.unsigned(ignored.unwrap_or(sample.timestamp));
     Ok(())
 }
 
-/// The usual case, in which neither the configuration nor another key matters. So the command itself is its effect.
-/// Returns `None` and changes nothing in other cases.
-#[inline]
-fn add_within_buckets(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<Added>, ReplyError> {
-    let edited = cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| {
+/// The result of [`add_within_buckets`].
+enum Attempt {
+    Stored(DuplicatePolicy),
+    Ignored {
+        newest_timestamp: u64,
+    },
+    /// Nothing has changed, because the key is missing, or the configuration or another key matters.
+    Unhandled,
+}
+
+/// Handles the usual sample with one lookup. The caller gives the log and the replicas its effect.
+#[inline(always)]
+fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[u8]]) -> Result<Attempt, ReplyError> {
+    let mut may_differ_in_redis = false;
+    let edited = cx.keyspace.edit(key, ValueType::TimeSeries, |entry| {
         let series = series_mut(entry);
-        match policy_of(series, &args[4..]) {
-            Ok(Some(policy)) if !series.may_change_destinations(sample.timestamp) => {
-                let added = series.write_and_trim(args[1], |series| series.add(sample, policy));
-                (matches!(added, Ok(Added::Stored(_))).into(), added.map(Some))
+        let policy = match policy_of(series, options) {
+            Ok(Some(policy)) if !series.may_change_destinations(sample.timestamp) => policy,
+            _ => return (0, Ok(Attempt::Unhandled)),
+        };
+        match series.write_and_trim(key, |series| series.add(sample, policy)) {
+            Ok(Added::Stored(results)) => {
+                assert!(results.changes.is_empty(), "no rule has left its bucket");
+                may_differ_in_redis = results.may_differ_in_redis;
+                (1, Ok(Attempt::Stored(policy)))
             }
-            _ => (0, Ok(None)),
+            Ok(Added::Ignored { newest_timestamp }) => (0, Ok(Attempt::Ignored { newest_timestamp })),
+            Err(error) => (0, Err(error)),
         }
     });
-    Ok(edited.map_err(|_| NO_SERIES)?.unwrap_or(Ok(None))?)
+    let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Ok(Attempt::Unhandled))?;
+    if may_differ_in_redis {
+        note_other_result(cx);
+    }
+    if let Attempt::Stored(_) = attempt {
+        cx.engine().on_newer_write(Feature::TimeSeries);
+    }
+    Ok(attempt)
 }
 
 fn add_with_links(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<u64>, ReplyError> {
@@ -148,15 +167,24 @@ fn replicate_samples(cx: &mut Cx<'_>, command: &mut Vec<&[u8]>) {
 /// Returns the timestamp for the reply. `command` is the TS.MADD for the replicas.
 fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec<&'a [u8]>) -> Result<u64, ReplyError> {
     let (key, sample) = (triple[0], parse_sample(triple[1], triple[2], cx.keyspace.wall_ms)?);
-    let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
-    let policy = own_policy.unwrap_or_else(|| default_policy(cx.config()));
-    let ignored = store(cx, key, sample, policy)?;
+    let (ignored, own_policy) = match add_within_buckets(cx, key, sample, &[])? {
+        Attempt::Stored(policy) => {
+            Operation::Add(sample, policy).log(cx, key);
+            (None, Some(policy))
+        }
+        Attempt::Ignored { newest_timestamp } => (Some(newest_timestamp), None),
+        Attempt::Unhandled => {
+            let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
+            let policy = own_policy.unwrap_or_else(|| default_policy(cx.config()));
+            (store(cx, key, sample, policy)?, own_policy)
+        }
+    };
     if ignored.is_none() && cx.keyspace.pending_effects.are_replicated() {
         match own_policy {
             Some(_) => command.extend(triple),
             None => {
                 replicate_samples(cx, command);
-                replicate_sample(cx, key, sample.timestamp, triple[2], policy);
+                replicate_sample(cx, key, sample.timestamp, triple[2], default_policy(cx.config()));
             }
         }
     }

@@ -35,6 +35,8 @@ enum SlotGuards<'a> {
 pub struct LockedSlots<'a> {
     keyspace: &'a Keyspace,
     guards: SlotGuards<'a>,
+    /// The index that `find_among_several` tries first, because a handler uses each slot several times in a row.
+    last_found: u16,
     /// True if there were observers when the slots were locked.
     has_observers: bool,
     /// Allows the command to wait for further slots while it holds other slots.
@@ -51,6 +53,7 @@ impl<'a> LockedSlots<'a> {
         LockedSlots {
             keyspace,
             guards: SlotGuards::Nothing,
+            last_found: 0,
             has_observers: false,
             serial_guard: None,
             waits_for_locks: true,
@@ -229,10 +232,15 @@ impl<'a> LockedSlots<'a> {
     #[inline(never)]
     fn find_among_several(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
         match &mut self.guards {
-            SlotGuards::Several(guards) => match guards.binary_search_by_key(&id, |(held, _)| *held) {
-                Ok(at) => &mut guards[at].1,
-                Err(_) => panic!("slot {} is touched but not locked", id.number()),
-            },
+            SlotGuards::Several(guards) => {
+                if guards.get(usize::from(self.last_found)).is_none_or(|(held, _)| *held != id) {
+                    match guards.binary_search_by_key(&id, |(held, _)| *held) {
+                        Ok(at) => self.last_found = at as u16,
+                        Err(_) => panic!("slot {} is touched but not locked", id.number()),
+                    }
+                }
+                &mut guards[usize::from(self.last_found)].1
+            }
             SlotGuards::All(guards) => guards[id.index()].get_or_insert_with(|| self.keyspace.lock(id)),
             _ => panic!("slot {} is touched but not locked", id.number()),
         }
