@@ -61,6 +61,14 @@ impl Rule {
 
     /// Writes the bucket that was open, and prepares the accumulator for the bucket of the sample `new`.
     fn close(&mut self, bucket: &Range<u64>, new: Sample, samples: &Samples, results: &mut RuleResults) {
+        // The load has left this count undecided, and Redis would now lose the bucket. See `stored/open_bucket.rs`.
+        if !self.accumulator.has_samples && matches!(self.accumulator.state, State::Count(count) if count > 0.0) {
+            let computed = self.accumulate(bucket, &samples.with_expired(), results);
+            if computed.value(bucket.end, None) > self.accumulator.value(bucket.end, None) {
+                self.accumulator = computed;
+            }
+            (self.accumulator.has_samples, results.may_differ_in_redis) = (true, true);
+        }
         // After a delete, Redis can store an open bucket that has later samples. `twa` needs them as neighbors.
         let later = samples.last().filter(|newest| self.accumulator.uses_neighbors() && newest.timestamp >= bucket.end);
         if self.accumulator.has_samples {
@@ -161,8 +169,8 @@ impl Rule {
         };
     }
 
-    /// Leaves out the expired samples, as Redis does. But where a skipped sample damages the state of Redis, it uses
-    /// all stored samples. So a late NaN erases no number, and the result equals that of the repair at a load.
+    /// Returns the state of the open bucket. As in Redis, it leaves out the expired samples.
+    /// If a skipped sample would damage the state in Redis, it uses all stored samples, like the repair at a load.
     fn accumulate_open(&self, open: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
         let mut of_bucket = RuleResults::default();
         let accumulator = self.accumulate(open, samples, &mut of_bucket);
@@ -213,7 +221,7 @@ impl Rule {
         accumulator.has_samples.then(|| accumulator.value(bucket.end, neighbor))
     }
 
-    /// Returns the sample from which `twa` enters a bucket. As for appended samples, a bucket with only NaN gives none.
+    /// Returns the last number of the previous non-empty bucket, or `None` if that bucket has only NaN.
     fn neighbor_before(&self, bucket: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Option<Sample> {
         let mut finder = Finder::new(samples);
         let previous = finder.before(bucket.start, |_| true)?;

@@ -485,7 +485,7 @@ fn an_open_bucket_with_contradicting_fields_is_repaired_at_the_load() {
 }
 
 #[test]
-fn a_late_nan_erases_no_expired_number_from_the_open_bucket() {
+fn an_open_bucket_that_shows_only_nan_keeps_its_expired_numbers() {
     for aggregator in "sum avg min max range count first last var.p twa".split(' ') {
         for after in ["25=2", "18=5 25=2"] {
             let expected = bucket_after(aggregator, &format!("r=3 5=1 10=2 11=9 17=nan {after}")).unwrap();
@@ -522,9 +522,9 @@ fn a_repeated_sample_does_not_change_a_time_weighted_average() {
 }
 
 #[test]
-fn a_count_that_the_load_cannot_judge_goes_on_as_in_redis() {
+fn a_count_that_the_load_cannot_judge_keeps_its_bucket() {
     let before = "10=nan 10=1 14=nan 14=1 18=nan";
-    assert_eq!(buckets_after_load("count", 3, before, "0 1.0", "25=2"), "");
+    assert_eq!(buckets_after_load("count", 3, before, "0 1.0", "25=2"), "10=2");
     assert_eq!(buckets_after_load("count", 3, before, "0 1.0", "19=1 25=2"), "10=2");
 }
 

@@ -9,7 +9,8 @@
 //!
 //! - If the state is right, it corrects only the flag and the start.
 //! - If the state is wrong, it computes it from all stored samples, like `Rule::accumulate_open`.
-//! - If it cannot decide, it changes nothing.
+//! - If it cannot decide, the count stays without its flag. If a usable sample follows, it continues as in Redis.
+//!   Otherwise `Rule::close` counts all stored samples.
 
 use std::ops::Range;
 
@@ -62,7 +63,7 @@ pub(super) fn repair(rule: &mut Rule, content: Content, samples: &Samples, setti
     match verdict {
         Verdict::Right => rule.accumulator.has_samples = computed.has_samples,
         Verdict::Wrong => rule.accumulator = computed,
-        Verdict::Undecidable => return,
+        Verdict::Undecidable => {}
     }
     rule.open = Some(open);
 }
@@ -87,6 +88,8 @@ fn judge(rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings)
     if has_nan { Verdict::Wrong } else { Verdict::Right }
 }
 
+/// Returns whether the stored count is right.
+///
 /// Redis has counted all samples within the retention. This was right only if all of them were usable.
 /// No usable sample was appended later, because that sets the flag. So a right count ends at the last usable sample.
 fn judge_count(count: f64, rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings) -> Verdict {
@@ -101,7 +104,7 @@ fn judge_count(count: f64, rule: &Rule, open: &Range<u64>, samples: &Samples, se
     {
         Verdict::Wrong
     } else if is_partial && samples.last().is_some_and(|newest| newest.timestamp > last.timestamp) {
-        // A later count with skipped samples can give the same number.
+        // Redis may have counted again later, with skipped samples, and got the same number.
         Verdict::Undecidable
     } else {
         Verdict::Right
