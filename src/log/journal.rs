@@ -734,6 +734,23 @@ mod tests {
     }
 
     #[test]
+    fn the_headroom_ends_when_a_large_change_uses_it() {
+        let disk = SimulatedDisk::new(4, 1 << 20);
+        let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 1 << 20));
+        wait_until(|| journal.core.preallocator.is_sleeping());
+        let value = vec![b'v'; journal.core.lanes[0].0.lock().writer.available_bytes() - 150];
+        journal.reserve(0, value.len() + 64).unwrap();
+        disk.set_capacity(disk.total_bytes().unwrap() - disk.free_bytes().unwrap());
+        let arguments: &[&[u8]] = &[b"SET", b"key", &value];
+        journal.append(0, &SlotChange { slot: slot(1), database: 0, sequence: 1, time_ms: 1, arguments }).unwrap();
+
+        assert_eq!(journal.reserve_for_rest(0, 200), Err(JournalError::Full));
+        disk.set_capacity(1 << 30);
+        wait_until(|| journal.reserve(0, 200).is_ok());
+        append(&journal, 0, 1, 2).unwrap();
+    }
+
+    #[test]
     fn a_rotation_allocates_no_space_for_a_refused_change() {
         let disk = SimulatedDisk::new(4, FILE_BYTES);
         let journal = journal(&disk, |options| options.lanes = 1);

@@ -106,10 +106,15 @@ impl Lane {
     /// Appends changes of `bytes` bytes. After an error, nothing was appended.
     #[inline]
     pub fn append(&mut self, core: &JournalCore, bytes: usize, write: impl FnOnce(&mut [u8], u64)) -> io::Result<()> {
-        if !self.fits_fast_path(core, bytes) {
+        let is_fast = self.fits_fast_path(core, bytes);
+        if !is_fast {
             self.make_room(core, bytes)?;
         }
         self.writer.append(bytes, write);
+        if !is_fast {
+            // This change may have used the headroom.
+            self.update_fast_path(core);
+        }
         self.has_changes = true;
         if !self.needs_synced_record {
             self.needs_synced_record = true;
