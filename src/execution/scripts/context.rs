@@ -272,6 +272,12 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         Ok(())
     }
 
+    /// Returns the length of the longest argument of a command, if it is a large argument of the script. Otherwise 0.
+    fn passed_bytes(&self, args: &[&[u8]]) -> usize {
+        let longest = args.iter().max_by_key(|argument| argument.len());
+        longest.filter(|it| it.len() > ADVANCE_BYTES && self.args.contains(it)).map_or(0, |it| it.len())
+    }
+
     /// Must be called before a command that writes. Returns an error if the command must not run.
     fn prepare_write(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         if self.busy_script.as_ref().is_some_and(|busy_script| !busy_script.begin_write()) {
@@ -280,8 +286,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         let mut bytes = request_effect_bytes(args);
         if !self.limits.has_written {
             // Also reserves space for the arguments of the script and for small writes. So most scripts that have begun
-            // to write can finish, even if the disk becomes full. This write usually consists of these arguments.
-            self.advance_bytes = request_effect_bytes(self.args).saturating_sub(bytes) + ADVANCE_BYTES;
+            // to write can finish, even if the disk becomes full.
+            self.advance_bytes = request_effect_bytes(self.args) - self.passed_bytes(args) + ADVANCE_BYTES;
             bytes += self.advance_bytes;
         } else if !self.is_single_call {
             let reserved = bytes.min(self.advance_bytes);
