@@ -465,6 +465,31 @@ fn a_full_disk_splits_no_script() {
     });
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_full_disk_splits_no_transaction_of_samples_with_rules() {
+    let Some(disk) = small_disk("a_full_disk_splits_no_transaction", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let (mut client, mut times) = (server.client(), 1..);
+    check(&mut client, "TS.CREATE raw");
+    for rule in 0..8 {
+        check(&mut client, &format!("TS.CREATE sum{rule}\nTS.CREATERULE raw sum{rule} AGGREGATION sum 1"));
+    }
+    disk.fill_up_to(0);
+    let refusal = (0..1000).find_map(|_| {
+        client.run("MULTI");
+        times.by_ref().take(200).for_each(|time| _ = client.run(&format!("TS.ADD raw {time} 1")));
+        let reply = client.run("EXEC");
+        let Reply::Array(replies) = reply else { return Some(reply) };
+        assert!(!replies.iter().any(Reply::is_error), "the transaction made only some of its changes");
+        None
+    });
+    assert!(refusal.expect("the disk is full").is_error());
+    disk.empty();
+    wait_until("writes work", || !client.run("TS.ADD raw * 1").is_error());
+}
+
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page
 /// that was written to the disk: they write it to a new place the next time.
 fn punch_holes(log: &Path) {

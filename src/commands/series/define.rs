@@ -3,7 +3,7 @@
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
 use super::copies::watch_expired_samples;
-use super::operation::{LOG_BYTES, store_new};
+use super::operation::store_new;
 use super::options::parse_settings;
 use super::{MISSING, find, links};
 use crate::base::double::parse_double;
@@ -16,6 +16,7 @@ use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::{ValueType, series};
 use crate::types::features::Feature;
+use crate::types::series::LOG_BYTES;
 
 /// Each rule needs log space for four effects: its destination, its two links, and a reserve for the added labels.
 const EFFECTS_PER_RULE: usize = 4;

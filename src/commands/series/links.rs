@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
 use super::copies::note_other_result;
-use super::operation::{LOG_BYTES, Operation};
+use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
 use crate::base::key_slot::SlotId;
@@ -24,6 +24,7 @@ use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::series::series_mut;
 use crate::store::{Entry, ValueType};
+use crate::types::series::{LOG_BYTES, rule_log_bytes};
 
 /// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, and remove the rule.
 const DELETE_OPERATIONS_MAX: usize = 6;
@@ -129,11 +130,6 @@ fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) ->
         return None;
     }
     peek(cx, destination).filter(|series| series.source() == Some(key))
-}
-
-/// Returns the log space that the rules of a series need for one sample.
-pub(super) fn rule_log_bytes(series: &Series) -> usize {
-    series.rules().iter().map(|rule| LOG_BYTES + rule.destination().len()).sum()
 }
 
 /// Applies the results of the rules of `source`. Their destinations are locked.

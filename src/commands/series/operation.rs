@@ -22,9 +22,6 @@ use crate::store::{ValueType, lazyfree};
 use crate::types::features::Feature;
 use crate::types::series::{HEAD, LOAD_COMMAND, PART};
 
-/// Limit for the log space of an operation, without its keys.
-pub(super) const LOG_BYTES: usize = 192;
-
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Operation<'a> {
     Add(Sample, DuplicatePolicy),

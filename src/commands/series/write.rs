@@ -19,6 +19,7 @@ use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::series::series_mut;
 use crate::types::features::Feature;
+use crate::types::series::rule_log_bytes;
 
 const NO_SERIES: ReplyError = ReplyError::new("ERR TSDB: the key is not a TSDB key");
 
@@ -35,7 +36,7 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
         if !locked.contains_key(key)
             && let Some(series) = peek(cx, key).filter(|it| it.may_change_destinations(timestamp))
         {
-            locked.insert(key, links::rule_log_bytes(series));
+            locked.insert(key, rule_log_bytes(series));
             Links::lock_valid(cx, key)?;
         }
         log_bytes += locked.get(key).unwrap_or(&0);
