@@ -41,6 +41,7 @@ pub const TIME_SERIES: Module = Module {
     files: &["redistimeseries.so"],
     arguments: &[
         ("CHUNK_SIZE_BYTES", "ts-chunk-size-bytes"),
+        ("CHUNK_TYPE", "ts-encoding"),
         ("COMPACTION_POLICY", "ts-compaction-policy"),
         ("DUPLICATE_POLICY", "ts-duplicate-policy"),
         ("ENCODING", "ts-encoding"),
@@ -62,10 +63,13 @@ pub(super) fn of_library(path: &[u8]) -> Option<&'static Module> {
 }
 
 /// Returns the directives and values that the arguments of a `loadmodule` line stand for.
-pub(super) fn directives_of(line: &[Vec<u8>]) -> impl Iterator<Item = (&'static str, &Vec<u8>)> {
+pub(super) fn directives_of(line: &[Vec<u8>]) -> impl Iterator<Item = (&str, &Vec<u8>)> {
     let known = line.first().and_then(|path| of_library(path)).map_or(&[][..], |module| module.arguments);
     line.windows(2).filter_map(move |pair| {
-        known.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(&pair[0])).map(|it| (it.1, &pair[1]))
+        let old_name = known.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(&pair[0]));
+        // RedisBloom also accepts the names of its directives.
+        let directive = str::from_utf8(&pair[0]).ok().filter(|name| name.starts_with("bf-") || name.starts_with("cf-"));
+        Some((old_name.map(|it| it.1).or(directive)?, &pair[1]))
     })
 }
 

@@ -27,6 +27,8 @@ BF.INSERT i CAPACITY 0 ITEMS a; BF.INSERT i CAPACITY x ITEMS a; BF.INSERT i ERRO
 BF.INSERT i EXPANSION -1 ITEMS a; BF.INSERT i x y; BF.INSERT i CAPACITY 5; BF.INSERT i NOCREATE ITEMS
 BF.INSERT i NOCREATE CAPACITY; BF.INSERT i EXPANSION 3 NONSCALING CAPACITY 1 ITEMS a b c
 BF.INSERT i CAPACITY 7 NOCREATE ITEMS a; BF.SCANDUMP no 0; BF.SCANDUMP b x; BF.SCANDUMP b -1; BF.SCANDUMP b 999
+BF.INSERT i2 CAP 500 ER 0.1 E 4 I a; BF.INFO i2 capacity; BF.INFO i2 expansion; BF.INSERT i3 NOC I a; BF.INSERT i3 N I a
+BF.INFO i3 expansion; CF.INSERT i4 N I a; CF.INSERT i4 C 50 I a
 BF.LOADCHUNK l x y; BF.LOADCHUNK l 1 y; BF.LOADCHUNK l 2 y; BF.LOADCHUNK b 999 y
 CF.RESERVE c x; CF.RESERVE c 10 BUCKETSIZE x; CF.RESERVE c 10 MAXITERATIONS x; CF.RESERVE c 10 EXPANSION x
 CF.RESERVE c 10 EXPANSION; CF.RESERVE c 4 foo bar; CF.RESERVE c 4; CF.RESERVE s 4; CF.ADD s a; CF.ADDNX c a
@@ -178,14 +180,28 @@ def move(what, start_source, start_target, export=None):
                 check("append-only files", target)
 
 
+def follow_unusual_writes(redis, cairn):
+    """Cairn refuses these writes of a client, but takes them from Redis: in a full sync, and in the stream."""
+    with redis() as primary, cairn() as replica:
+        primary.client("TDIGEST.CREATE", "a", "COMPRESSION", 200_000)
+        primary.client("TDIGEST.ADD", "a", 7)
+        follow(replica, primary)
+        primary.client("TDIGEST.MERGE", "b", 1, "a", "COMPRESSION", 300_000, "OVERRIDE", "unknown")
+        assert primary.client("WAIT", 1, 10_000) == b"1", replica.log()
+        replica.client("REPLICAOF", "NO", "ONE")
+        replica.client("TDIGEST.MERGE", "c", 2, "a", "b")
+        assert [replica.client("TDIGEST.MAX", key) for key in "abc"] == 3 * [b"7"]
+
+
 def main():
     binary, modules = sys.argv[1:]
     no_delay = ("--repl-diskless-sync-delay", 0)
     cairn, redis = partial(Server, binary, *no_delay), partial(redis_with_sketches, modules, *no_delay)
     compare_edges(redis, cairn)
+    follow_unusual_writes(redis, cairn)
     move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis, partial(export_file, binary))
-    print("3 passed, 0 failed")
+    print("4 passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -67,6 +67,17 @@ fn a_sketch_that_is_too_large_is_refused() {
 }
 
 #[test]
+fn a_directive_can_be_an_argument_of_the_module() {
+    let line = ["--loadmodule", "/opt/redisbloom.so", "bf-initial-size", "400", "cf-max-expansions", "1"];
+    let conversation = r#"
+        BF.ADD bloom a          => :1
+        BF.INFO bloom CAPACITY  => [:400]
+        CF.ADD cuckoo a         => contains "Maximum expansions"
+    "#;
+    check(&mut Server::start_with(&line).client(), conversation);
+}
+
+#[test]
 fn the_dump_of_a_sparse_filter_is_short() {
     let server = Server::start();
     let mut client = server.client();

@@ -122,13 +122,14 @@ pub fn insert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (mut settings, mut may_create, mut may_grow, mut rest) = (Settings::of(cx.config()), true, true, &args[2..]);
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {
+        // As in Redis, the first letters of an option are enough.
         match &next()?.to_ascii_uppercase()[..] {
-            b"ITEMS" => break,
-            b"CAPACITY" => settings.capacity = parse_in(next()?, 1..=CAPACITY_MAX, [BAD_CAPACITY; 2])?,
-            b"ERROR" => settings.error_rate = parse_share(next()?).ok_or(ReplyError::new("Bad error rate"))?,
-            b"EXPANSION" => settings.growth = parse_in(next()?, 0..=GROWTH_MAX, ["Bad expansion"; 2])?,
-            b"NOCREATE" => may_create = false,
-            b"NONSCALING" => may_grow = false,
+            [b'I', ..] => break,
+            [b'C', ..] => settings.capacity = parse_in(next()?, 1..=CAPACITY_MAX, [BAD_CAPACITY; 2])?,
+            [b'E', b'R', ..] => settings.error_rate = parse_share(next()?).ok_or(ReplyError::new("Bad error rate"))?,
+            [b'E', ..] => settings.growth = parse_in(next()?, 0..=GROWTH_MAX, ["Bad expansion"; 2])?,
+            [b'N', _, b'C', ..] => may_create = false,
+            [b'N', ..] => may_grow = false,
             _ => return Err(UNKNOWN_ARGUMENT),
         }
     }

@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
+const TOO_MANY_TABLES: ReplyError = ReplyError::new("Maximum expansions reached");
 const INVALID_POSITION: &str = "Invalid position";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,8 +77,11 @@ impl Addition<'_> {
     fn run(self, cx: &mut Cx<'_>, capacity: Option<u64>) -> CommandResult {
         let tables_max = if is_final(cx) { usize::MAX } else { cx.config().cf_max_expansions as usize };
         if !self.add_to_filter(cx, tables_max, false)? {
-            let settings = default_settings(cx.config());
-            create(cx, self.key, capacity.ok_or(NOT_FOUND)?.max(2 * u64::from(settings.bucket_size)), settings)?;
+            let (settings, capacity) = (default_settings(cx.config()), capacity.ok_or(NOT_FOUND)?);
+            if tables_max == 1 {
+                return Err(TOO_MANY_TABLES);
+            }
+            create(cx, self.key, capacity.max(2 * u64::from(settings.bucket_size)), settings)?;
             self.add_to_filter(cx, usize::MAX, true)?;
         }
         Ok(())
@@ -88,7 +92,7 @@ impl Addition<'_> {
         let (room, mut refused) = (room(cx), Vec::new());
         let outcome = edit(cx, self.key, |filter: &mut Cuckoo, reply| {
             if filter.table_count() >= tables_max {
-                return (0, Err(ReplyError::new("Maximum expansions reached")));
+                return (0, Err(TOO_MANY_TABLES));
             }
             let before = filter.item_count();
             for (at, item) in self.items.iter().enumerate() {
@@ -154,10 +158,11 @@ fn add_many(cx: &mut Cx<'_>, args: &[&[u8]], duplicates: Duplicates) -> CommandR
     let (mut capacity, mut may_create) = (config.cf_initial_size, true);
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {
+        // As in Redis, the first letter of an option is enough.
         match &next()?.to_ascii_uppercase()[..] {
-            b"ITEMS" => break,
-            b"CAPACITY" => capacity = parse_in(next()?, capacity_min..=CAPACITY_MAX, [BAD_CAPACITY, BAD_RANGE])?,
-            b"NOCREATE" => may_create = false,
+            [b'I', ..] => break,
+            [b'C', ..] => capacity = parse_in(next()?, capacity_min..=CAPACITY_MAX, [BAD_CAPACITY, BAD_RANGE])?,
+            [b'N', ..] => may_create = false,
             _ => return Err(UNKNOWN_ARGUMENT),
         }
     }

@@ -4,36 +4,34 @@ use cairn_sketch::{Distribution, Error, Sketch, TDigest};
 use smallvec::SmallVec;
 
 use super::{
-    edit, find, is_word, parse_in, parse_number, read, reply_to_each, room, store, store_merged, try_edit, wrong_arity,
+    edit, find, is_final, is_word, parse_in, parse_number, read, reply_to_each, room, store, store_merged, try_edit,
+    wrong_arity,
 };
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 
 const MISSING: ReplyError = ReplyError::new("ERR T-Digest: key does not exist");
 const WRONG_KEYWORD: ReplyError = ReplyError::new("ERR T-Digest: wrong keyword");
+/// Limit for the compression that a client can ask for. With it, a merge takes about 10 ms.
+const COMPRESSION_MAX: u64 = 100_000;
 const DEFAULT_COMPRESSION: u64 = 100;
 /// The rank of each value in an empty digest.
 const NO_RANK: i64 = -2;
 
-fn parse_compression(text: &[u8]) -> Result<u64, ReplyError> {
+fn parse_compression(cx: &Cx<'_>, text: &[u8]) -> Result<u64, ReplyError> {
     let errors = [
         "ERR T-Digest: error parsing compression parameter",
         "ERR T-Digest: compression parameter needs to be a positive integer",
     ];
-    parse_in(text, 1..=u64::MAX, errors)
+    let compression = parse_in(text, 1..=u64::MAX, errors)?;
+    if compression > COMPRESSION_MAX && !is_final(cx) {
+        return Err(ReplyError::Text(format!("ERR T-Digest: compression must be at most {COMPRESSION_MAX}").into()));
+    }
+    Ok(compression)
 }
 
 fn parse_value(text: &[u8], what: &str) -> Result<f64, ReplyError> {
     parse_number(text).ok_or_else(|| ReplyError::Text(format!("ERR T-Digest: error parsing {what}").into()))
-}
-
-fn new_digest(cx: &Cx<'_>, compression: u64) -> Result<TDigest, ReplyError> {
-    match TDigest::new(compression, &room(cx)) {
-        Err(Error::TooLarge) => Err(ReplyError::Text(
-            format!("ERR T-Digest: compression must be at most {}", TDigest::COMPRESSION_MAX).into(),
-        )),
-        digest => Ok(digest?),
-    }
 }
 
 /// TDIGEST.CREATE key [COMPRESSION compression]
@@ -44,11 +42,11 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::new("ERR T-Digest: key already exists"));
     }
     let compression = match args[2..] {
-        [word, text] if is_word(word, "COMPRESSION") => parse_compression(text)?,
+        [word, text] if is_word(word, "COMPRESSION") => parse_compression(cx, text)?,
         [] => DEFAULT_COMPRESSION,
         _ => return Err(WRONG_KEYWORD),
     };
-    store(cx, args[1], new_digest(cx, compression)?)?;
+    store(cx, args[1], TDigest::new(compression, &room(cx))?)?;
     cx.reply.ok();
     Ok(())
 }
@@ -86,17 +84,18 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut old = find::<TDigest>(cx, args[1])?.cloned();
     while let Some(option) = options.split_off_first() {
         if is_word(option, "COMPRESSION") {
-            compression = Some(parse_compression(options.split_off_first().ok_or_else(|| wrong_arity(args))?)?);
+            compression = Some(parse_compression(cx, options.split_off_first().ok_or_else(|| wrong_arity(args))?)?);
         } else if is_word(option, "OVERRIDE") {
             old = None;
-        } else {
+        } else if !is_final(cx) {
+            // A primary with Redis passes on unknown words beside a known option.
             return Err(WRONG_KEYWORD);
         }
     }
     let sources = keys.iter().map(|key| read::<TDigest>(&mut cx.keyspace, key)?.cloned().ok_or(MISSING));
     let sources = sources.collect::<Result<Vec<_>, _>>()?;
     let inherited = old.as_ref().map(TDigest::compression).or(sources.iter().map(TDigest::compression).max());
-    let mut sum = new_digest(cx, compression.or(inherited.map(u64::from)).expect("there is a source"))?;
+    let mut sum = TDigest::new(compression.or(inherited.map(u64::from)).expect("there is a source"), &room(cx))?;
     old.iter().chain(&sources).try_for_each(|digest| sum.add_digest(digest))?;
     store_merged(cx, args, keys, sum, None)
 }

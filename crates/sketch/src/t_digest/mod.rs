@@ -48,8 +48,8 @@ impl PartialEq for TDigest {
 }
 
 impl TDigest {
-    /// With this compression, a merge takes about 10 ms.
-    pub const COMPRESSION_MAX: u32 = 100_000;
+    /// The stored form is one part. With this compression, it stays below 512 MB.
+    const COMPRESSION_MAX: u32 = 5_000_000;
 
     /// A higher compression gives more centroids. Their memory is allocated later, but `room` must have it now.
     pub fn new(compression: u64, room: Room<'_>) -> Result<TDigest, Error> {
