@@ -159,6 +159,24 @@ def compare_corrections_on_replica(primary, replica):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+def compare_keys_like_options(primary, replica):
+    """Redis takes such a key for an option. So the replica needs a full sync."""
+    for key, lines in (
+        ("retention", "ADD {} 1000 1; ADD {} 9000 2"),
+        ("encoding", "ADD {} 1 1"),
+        ("timestamp", "CREATE {}; INCRBY {} 1 TIMESTAMP 5000"),
+        ("on_duplicate", "CREATE {}; ADD {} 1 1"),
+        ("aggregation", "CREATE s; CREATE {}; CREATERULE s {} AGGREGATION sum 10; MADD s 1 1 s 11 1"),
+    ):
+        primary.client("FLUSHALL")
+        follow(replica, primary)
+        for line in lines.split("; "):
+            primary.client.raw(*f"TS.{line}".format(key).split())
+        assert primary.client("WAIT", 1, 30_000) == b"1", (key, replica.log())
+        assert is_same(*(it.client.raw("TS.RANGE", key, "-", "+") for it in (primary, replica))), key
+        replica.client("REPLICAOF", "NO", "ONE")
+
+
 def compare_ignored_buckets(primary, replica, random):
     """IGNORE in a destination drops the same buckets in both servers, also after late samples and after a full sync."""
 
@@ -268,6 +286,7 @@ def main():
             compare_returned_samples_on_replica(*pair)
             compare_corrections_on_replica(*pair)
             compare_replaced_destination(*pair)
+            compare_keys_like_options(*pair)
             compare_ignored_buckets(*pair, random)
         check_refused_sample(redis, cairn)
     print("ok  rules on replicas\n4 passed, 0 failed")

@@ -4,6 +4,7 @@ use cairn_json::Dialect;
 use cairn_series::Series;
 
 use super::peek;
+use crate::commands::arguments::is_word;
 use crate::execution::Cx;
 use crate::execution::replication::copy_check::{before_propagation, note_failure};
 use crate::resp::ReplyError;
@@ -24,6 +25,14 @@ pub(super) fn note_other_result(cx: &mut Cx<'_>) {
     cx.engine().on_newer_write(Feature::OwnWrites);
     if is_from_redis_primary(cx) {
         report(cx, &cairn_json::Error::OtherMeaning.into());
+    }
+}
+
+/// Call it after a write that has these options. Redis also takes the key for an option if it has such a name.
+#[inline]
+pub(super) fn note_key_like_option(cx: &mut Cx<'_>, key: &[u8], options: &[&str]) {
+    if options.iter().any(|option| is_word(key, option)) {
+        note_other_result(cx);
     }
 }
 

@@ -2,9 +2,9 @@
 
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
-use super::copies::watch_expired_samples;
+use super::copies::{note_key_like_option, watch_expired_samples};
 use super::operation::store_new;
-use super::options::parse_settings;
+use super::options::{SETTING_OPTIONS, parse_settings};
 use super::{MISSING, find, links};
 use crate::base::double::parse_double;
 use crate::base::number::format_double;
@@ -44,6 +44,7 @@ fn default_settings(config: &Config) -> Settings {
 fn create_with(cx: &mut Cx<'_>, key: &[u8], settings: Settings) -> CommandResult {
     let Settings { retention_ms, chunk_bytes, encoding, duplicate_policy, ignore, labels } = settings.clone();
     store_new(cx, key, Series::new(settings)?)?;
+    note_key_like_option(cx, key, &SETTING_OPTIONS);
     let (encoding, policy) = (encoding.name(), duplicate_policy.expect("a new series has a policy").name());
     let options = format!(
         "RETENTION {retention_ms} CHUNK_SIZE {chunk_bytes} ENCODING {encoding} DUPLICATE_POLICY {policy} IGNORE {} {} \
@@ -108,6 +109,7 @@ pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| (1, series::alter(entry, settings)))
         });
         outcome?.ok_or(MISSING)??;
+        note_key_like_option(cx, args[1], &SETTING_OPTIONS);
         cx.engine().on_newer_write(Feature::TimeSeries);
         cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.alter", args[1]);
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
-use super::copies::note_other_result;
+use super::copies::{note_key_like_option, note_other_result};
 use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
@@ -197,6 +197,7 @@ pub(super) fn link(
 ) -> CommandResult {
     Operation::AddRule(destination, aggregator, buckets).run(cx, source)?;
     Operation::SetSource(Some(source)).run(cx, destination)?;
+    [source, destination].iter().for_each(|key| note_key_like_option(cx, key, &["AGGREGATION"]));
     let [duration, alignment] = [buckets.duration_ms(), buckets.alignment()].map(|it| DecimalText::new(it as i64));
     let words = [b"AGGREGATION", aggregator.name().as_bytes(), duration.as_bytes(), alignment.as_bytes()];
     add_replica_command(cx, &[&[b"TS.CREATERULE", source, destination], &words[..]].concat());

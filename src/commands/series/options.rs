@@ -15,6 +15,10 @@ use crate::resp::ReplyError;
 const RANGE_OPTIONS: [&str; 8] =
     ["LATEST", "COUNT", "ALIGN", "AGGREGATION", "FILTER_BY_TS", "FILTER_BY_VALUE", "WITHLABELS", "GROUPBY"];
 
+/// The options that [`parse_settings`] reads.
+pub(super) const SETTING_OPTIONS: [&str; 7] =
+    ["LABELS", "RETENTION", "CHUNK_SIZE", "ENCODING", "UNCOMPRESSED", "DUPLICATE_POLICY", "IGNORE"];
+
 const SELECTED_LABELS_MAX: usize = 50;
 
 pub(super) fn error(text: &str) -> ReplyError {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
-use super::copies::{note_other_result, note_refused_sample};
+use super::copies::{note_key_like_option, note_other_result, note_refused_sample};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -61,6 +61,7 @@ pub fn add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let ignored = match add_within_buckets(cx, key, sample, &args[4..])? {
         // The command itself is its effect.
         Attempt::Stored(_) => {
+            note_key_like_option(cx, key, &["ON_DUPLICATE"]);
             if args[2] == b"*" {
                 cx.keyspace.effect.replace_argument(2, DecimalText::new(sample.timestamp as i64).as_bytes());
             }
@@ -132,6 +133,7 @@ fn add_with_links(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Opt
 }
 
 fn replicate_sample(cx: &mut Cx<'_>, key: &[u8], timestamp: u64, value: &[u8], policy: DuplicatePolicy) {
+    note_key_like_option(cx, key, &["ON_DUPLICATE"]);
     let timestamp = DecimalText::new(timestamp as i64);
     add_replica_command(cx, &[b"TS.ADD", key, timestamp.as_bytes(), value, b"ON_DUPLICATE", policy.name().as_bytes()]);
 }
@@ -168,24 +170,26 @@ fn replicate_samples(cx: &mut Cx<'_>, command: &mut Vec<&[u8]>) {
 /// Returns the timestamp for the reply. `command` is the TS.MADD for the replicas.
 fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec<&'a [u8]>) -> Result<u64, ReplyError> {
     let (key, sample) = (triple[0], parse_sample(triple[1], triple[2], cx.keyspace.wall_ms)?);
-    let (ignored, own_policy) = match add_within_buckets(cx, key, sample, &[])? {
+    // A series without a policy uses that of this server. Replicas must then get it with the sample.
+    let mut server_policy = None;
+    let ignored = match add_within_buckets(cx, key, sample, &[])? {
         Attempt::Stored(policy) => {
             Operation::Add(sample, policy).log(cx, key);
-            (None, Some(policy))
+            None
         }
-        Attempt::Ignored { newest_timestamp } => (Some(newest_timestamp), None),
+        Attempt::Ignored { newest_timestamp } => Some(newest_timestamp),
         Attempt::Unhandled => {
             let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
-            let policy = own_policy.unwrap_or_else(|| default_policy(cx.config()));
-            (store(cx, key, sample, policy)?, own_policy)
+            let policy = own_policy.unwrap_or_else(|| *server_policy.insert(default_policy(cx.config())));
+            store(cx, key, sample, policy)?
         }
     };
     if ignored.is_none() && cx.keyspace.pending_effects.are_replicated() {
-        match own_policy {
-            Some(_) => command.extend(triple),
-            None => {
+        match server_policy {
+            None => command.extend(triple),
+            Some(policy) => {
                 replicate_samples(cx, command);
-                replicate_sample(cx, key, sample.timestamp, triple[2], default_policy(cx.config()));
+                replicate_sample(cx, key, sample.timestamp, triple[2], policy);
             }
         }
     }
@@ -219,6 +223,7 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     let sample = find(cx, key)?.incremented(timestamp, sign * amount)?;
     let ignored = store(cx, key, sample, DuplicatePolicy::Last)?;
     if ignored.is_none() {
+        note_key_like_option(cx, key, &["TIMESTAMP"]);
         add_replica_command(cx, &[args[0], key, args[2], b"TIMESTAMP", DecimalText::new(timestamp as i64).as_bytes()]);
     }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
