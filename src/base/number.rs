@@ -72,7 +72,7 @@ pub fn write_digits(buffer: &mut [u8], end: usize, number: u64) -> usize {
     at
 }
 
-/// Appends the digits of `number`. It writes them in place, because a copy would wait for the small stores.
+/// Appends the digits of `number`. It writes them in place, because a temporary buffer is slower.
 #[inline]
 pub fn append_digits(out: &mut Vec<u8>, number: u64) {
     let end = out.len() + 1 + number.checked_ilog10().unwrap_or(0) as usize;
