@@ -1,6 +1,6 @@
 //! The commands for t-digests.
 
-use cairn_sketch::{Distribution, Error, Sketch, TDigest};
+use cairn_sketch::{Distribution, Sketch, TDigest};
 use smallvec::SmallVec;
 
 use super::{
