@@ -180,6 +180,7 @@ sketch-oracle: test-build ## Compare filters and sketches with RedisBloom, and m
 	tests/modules/sketch_values.py $(MODULES) >target/sketch-values.txt
 	CAIRN_SKETCH_VALUES=$(CURDIR)/target/sketch-values.txt cargo test --locked -p cairn-sketch --test recorded
 	tests/modules/sketch_commands.py $(TEST_SERVER) $(MODULES)
+	tests/modules/sketch_loads.py $(TEST_SERVER) $(MODULES)
 
 series-oracle: test-build ## Compare with RedisTimeSeries, and move a Redis with all its modules to Cairn and back (MODULES=...)
 	$(if $(MODULES),,$(error Set MODULES to a folder with the four modules of Redis 8.8))

@@ -34,6 +34,11 @@ pub trait Source {
     /// Also fails if the field has another length.
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error>;
 
+    /// Returns the program for which the fields were written.
+    fn reader(&self) -> Reader {
+        Reader::Redis
+    }
+
     /// Fails if the integer does not fit into `N`.
     fn small<N: TryFrom<u64>>(&mut self) -> Result<N, Error> {
         self.integer()?.try_into().map_err(|_| Error::Invalid)
@@ -113,6 +118,10 @@ struct Head<'a> {
 }
 
 impl Source for Head<'_> {
+    fn reader(&self) -> Reader {
+        Reader::Cairn
+    }
+
     fn integer(&mut self) -> Result<u64, Error> {
         take(&mut self.rest).map(u64::from_le_bytes)
     }

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use cairn_sketch::{
     Bloom, Chunks, CountMin, Cuckoo, CuckooSettings, Error, Reader, Sketch, TDigest, TopK, TopKSettings, murmur_64,
 };
-use support::{ANY_ROOM, fields_of, load};
+use support::{ANY_ROOM, Stored, fields_of, load};
 
 const NO_ROOM: &dyn Fn(usize) -> bool = &|_| false;
 const CUCKOO: CuckooSettings = CuckooSettings { bucket_size: 3, iterations: 20, growth: 2 };
@@ -119,7 +119,7 @@ fn check_copies<S: Sketch + PartialEq + Debug>(mut original: S, change: impl Fn(
     }
     assert_eq!(from_parts.load_part(offset, b"x"), Err(Error::Invalid));
     let (snapshot, fields) = (original.clone(), fields_of(&original, Reader::Cairn));
-    let mut all = [original, from_parts, load(&fields).unwrap()];
+    let mut all = [original, from_parts, load(&fields, Reader::Cairn).unwrap()];
     all.iter_mut().for_each(|copy| numbers().skip(3000).take(3000).for_each(|number| change(copy, number)));
     assert!(all[0] == all[1] && all[0] == all[2] && all[0] != snapshot);
     assert!(fields_of(&snapshot, Reader::Cairn) == fields);
@@ -136,6 +136,25 @@ fn check_copies<S: Sketch + PartialEq + Debug>(mut original: S, change: impl Fn(
         }
     }
     assert!(accepted_count > 50);
+}
+
+#[test]
+fn the_unusual_digests_of_redis_load() {
+    // Each row has the ends, the counts of merged and waiting centroids, and the fields from the two weights on.
+    for (ends, [merged, waiting], rest, expected) in [
+        ([7.0, 7.0], [0, 1], &[0.0, 1.0][..], Some((1, 7.0))),
+        ([0.0, 0.0], [0, 1], &[0.0, 0.0], None),
+        ([7.0, 7.0], [2, 0], &[2.0, 0.0, 0.0, 7.0, 0.0, 1.0], Some((1, 7.0))),
+        ([f64::MIN, f64::INFINITY], [1, 0], &[4.0, 0.0, f64::NAN, 4.0], Some((4, 0.0))),
+        ([7.0, 7.0], [1, 0], &[1e18, 0.0, 7.0, 1e18], Some((10_u64.pow(18), 7.0))),
+    ] {
+        let mut fields = Vec::from([100.0, ends[0], ends[1]].map(Stored::Double));
+        fields.extend([610, merged, waiting, 0].map(Stored::Integer));
+        fields.extend(rest.iter().copied().map(Stored::Double));
+        let digest: TDigest = load(&fields, Reader::Redis).unwrap();
+        assert_eq!(digest.distribution().map(|values| (values.count(), values.quantile(0.5))), expected, "{rest:?}");
+        assert_eq!(TDigest::from_head(&digest.head(), ANY_ROOM).unwrap(), digest);
+    }
 }
 
 #[test]

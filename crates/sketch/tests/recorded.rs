@@ -44,7 +44,7 @@ fn check_fields<S: Sketch>(sketch: &S, expected: &[&str]) -> S {
         if let (&Stored::Double(one), &Stored::Double(other)) = pair { is_near(one, other) } else { pair.0 == pair.1 }
     };
     assert!(found.len() == wanted.len() && found.iter().zip(&wanted).all(is_same), "{found:?}\n{wanted:?}");
-    load(&expected).unwrap()
+    load(&expected, Reader::Redis).unwrap()
 }
 
 fn check_chunks<F: Chunks + PartialEq + Debug>(filter: &F, expected: &[&str]) {

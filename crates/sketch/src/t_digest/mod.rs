@@ -7,6 +7,7 @@
 //! stored  compression; minimum; maximum; capacity; merged centroids; waiting centroids; merges; merged weight;
 //!         waiting weight; the mean of each centroid; the weight of each centroid
 //! ```
+//! The form of Redis counts the waiting centroids, but does not have their means and weights.
 
 mod distribution;
 
@@ -19,6 +20,8 @@ use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
 
 /// A double is exact for integers up to this one.
 const WEIGHT_MAX: f64 = (1_u64 << 53) as f64;
+/// Redis counts further. Such a digest can be loaded and queried, but takes no more values.
+const STORED_WEIGHT_MAX: f64 = u64::MAX as f64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Centroid {
@@ -154,6 +157,22 @@ impl TDigest {
         })
     }
 
+    /// Repairs the centroids that Redis has stored.
+    fn repair(&mut self, waiting_weight: f64) {
+        // In Redis, the mean of huge values can overflow. A merge can then make it the minimum or the maximum.
+        [self.min, self.max] = [self.min, self.max].map(|end| end.clamp(f64::MIN, f64::MAX));
+        for centroid in self.centroids.iter_mut().filter(|centroid| !centroid.mean.is_finite()) {
+            centroid.mean = self.min.midpoint(self.max);
+        }
+        // If Redis loads a waiting centroid, it gives it the weight 0.
+        self.centroids.retain(|centroid| centroid.weight != 0.0);
+        // Redis does not merge a single value before it saves. Only the minimum and the maximum have this value.
+        if self.centroids.is_empty() && waiting_weight > 0.0 && self.min <= self.max {
+            self.centroids.push(Centroid { mean: self.min, weight: 1.0 });
+        }
+        self.merged_count = self.centroids.len();
+    }
+
     /// Returns `None` if the digest is empty.
     pub fn distribution(&self) -> Option<Distribution<'_>> {
         let centroids = Some(self.merged()).filter(|centroids| !centroids.is_empty())?;
@@ -208,13 +227,21 @@ impl Sketch for TDigest {
         let (_capacity, merged_count, waiting_count) =
             (source.integer()?, source.small::<u32>()?, source.small::<u32>()?);
         (digest.merged_count, digest.merge_count) = (merged_count as usize, source.integer()?);
-        let (_weights, count) = ([source.double()?, source.double()?], digest.merged_count + waiting_count as usize);
-        check(count <= digest.capacity() && digest.min.is_finite() && digest.max.is_finite())?;
+        let ([_, waiting_weight], is_from_redis) =
+            ([source.double()?, source.double()?], source.reader() == Reader::Redis);
+        let count = digest.merged_count + if is_from_redis { 0 } else { waiting_count as usize };
+        check(count <= digest.capacity())?;
         for _ in 0..count {
             digest.centroids.push(Centroid { mean: source.double()?, weight: 0.0 });
         }
         for centroid in &mut digest.centroids {
             centroid.weight = source.double()?;
+        }
+        if is_from_redis {
+            digest.repair(waiting_weight);
+        }
+        check(digest.min.is_finite() && digest.max.is_finite())?;
+        for centroid in &digest.centroids {
             check(centroid.mean.is_finite() && centroid.weight >= 1.0)?;
             // In Redis, rounding can move a mean past an end.
             (digest.min, digest.max) = (digest.min.min(centroid.mean), digest.max.max(centroid.mean));
@@ -224,7 +251,7 @@ impl Sketch for TDigest {
         let weight_of = |centroids: &[Centroid]| centroids.iter().fold(0.0, |sum, it| sum + it.weight);
         (digest.merged_weight, digest.waiting_weight) = (weight_of(merged), weight_of(waiting));
         digest.centroids.shrink_to_fit();
-        check(digest.total_weight() < WEIGHT_MAX).map(|()| digest)
+        check(digest.total_weight() < STORED_WEIGHT_MAX).map(|()| digest)
     }
 
     fn cells(&self) -> impl Iterator<Item = &Cells> {

@@ -25,14 +25,18 @@ pub fn fields_of(sketch: &impl Sketch, reader: Reader) -> Vec<Stored> {
     fields
 }
 
-pub fn load<S: Sketch>(fields: &[Stored]) -> Result<S, Error> {
-    let mut source = Fields(fields.iter());
+pub fn load<S: Sketch>(fields: &[Stored], reader: Reader) -> Result<S, Error> {
+    let mut source = Fields(fields.iter(), reader);
     S::read(&mut source).and_then(|sketch| if source.0.len() == 0 { Ok(sketch) } else { Err(Error::Invalid) })
 }
 
-struct Fields<'a>(std::slice::Iter<'a, Stored>);
+struct Fields<'a>(std::slice::Iter<'a, Stored>, Reader);
 
 impl Source for Fields<'_> {
+    fn reader(&self) -> Reader {
+        self.1
+    }
+
     fn integer(&mut self) -> Result<u64, Error> {
         if let Some(Stored::Integer(integer)) = self.0.next() { Ok(*integer) } else { Err(Error::Invalid) }
     }
