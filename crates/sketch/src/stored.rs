@@ -35,7 +35,7 @@ pub trait Source {
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error>;
 
     /// Returns the program for which the fields were written.
-    fn reader(&self) -> Reader {
+    fn form(&self) -> Reader {
         Reader::Redis
     }
 
@@ -118,7 +118,7 @@ struct Head<'a> {
 }
 
 impl Source for Head<'_> {
-    fn reader(&self) -> Reader {
+    fn form(&self) -> Reader {
         Reader::Cairn
     }
 

@@ -158,6 +158,32 @@ fn the_unusual_digests_of_redis_load() {
 }
 
 #[test]
+fn a_loaded_digest_without_a_free_place_takes_values() {
+    let mut fields = Vec::from([1.0; 3].map(Stored::Double));
+    fields.extend([16, 16, 0, 0].map(Stored::Integer));
+    fields.extend([16.0, 0.0].into_iter().chain([1.0; 32]).map(Stored::Double));
+    let mut digest: TDigest = load(&fields, Reader::Redis).unwrap();
+    digest.add(&[2.0]).unwrap();
+    assert_eq!(digest.distribution().map(|values| (values.count(), values.max)), Some((17, 2.0)));
+    assert_eq!(TDigest::from_head(&digest.head(), ANY_ROOM).unwrap(), digest);
+}
+
+#[test]
+fn a_digest_with_a_huge_count_stays_within_its_capacity() {
+    for compression in [1, 2, 100] {
+        let mut digest = TDigest::new(compression, ANY_ROOM).unwrap();
+        let doubling_count = (0..).position(|round| {
+            digest.add(&[f64::from(round), -f64::from(round)]).unwrap();
+            let outcome = digest.add_digest(&digest.clone());
+            assert_eq!(TDigest::from_head(&digest.head(), ANY_ROOM).unwrap(), digest);
+            outcome == Err(Error::Overflow)
+        });
+        // After n doublings, the digest has 4 * (2^n - 1) values.
+        assert_eq!(doubling_count, Some(51));
+    }
+}
+
+#[test]
 fn stored_forms_keep_the_whole_state() {
     let room = &|bytes| bytes < 1 << 20;
     check_copies(Bloom::new(1e-9, 1500, Some(9), ANY_ROOM).unwrap(), |it, number| {

@@ -13,7 +13,7 @@ use crate::resp::{ReplyError, ReplyWriter};
 const MISSING: ReplyError = ReplyError::new("ERR T-Digest: key does not exist");
 const WRONG_KEYWORD: ReplyError = ReplyError::new("ERR T-Digest: wrong keyword");
 /// Limit for the compression that a client can ask for. With it, a merge takes about 10 ms.
-const COMPRESSION_MAX: u64 = 100_000;
+const CLIENT_COMPRESSION_MAX: u64 = 100_000;
 const DEFAULT_COMPRESSION: u64 = 100;
 /// The rank of each value in an empty digest.
 const NO_RANK: i64 = -2;
@@ -24,8 +24,9 @@ fn parse_compression(cx: &Cx<'_>, text: &[u8]) -> Result<u64, ReplyError> {
         "ERR T-Digest: compression parameter needs to be a positive integer",
     ];
     let compression = parse_in(text, 1..=u64::MAX, errors)?;
-    if compression > COMPRESSION_MAX && !is_final(cx) {
-        return Err(ReplyError::Text(format!("ERR T-Digest: compression must be at most {COMPRESSION_MAX}").into()));
+    let limit = if is_final(cx) { TDigest::COMPRESSION_MAX.into() } else { CLIENT_COMPRESSION_MAX };
+    if compression > limit {
+        return Err(ReplyError::Text(format!("ERR T-Digest: compression must be at most {limit}").into()));
     }
     Ok(compression)
 }

@@ -20,7 +20,7 @@ use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
 
 /// A double is exact for integers up to this one.
 const WEIGHT_MAX: f64 = (1_u64 << 53) as f64;
-/// Redis counts further. Such a digest can be loaded and queried, but takes no more values.
+/// Limit for the total weight of a loaded digest, because Redis counts further. From `WEIGHT_MAX` on, it refuses values.
 const STORED_WEIGHT_MAX: f64 = u64::MAX as f64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,7 +52,7 @@ impl PartialEq for TDigest {
 
 impl TDigest {
     /// The stored form is one part. With this compression, it stays below 512 MB.
-    const COMPRESSION_MAX: u32 = 5_000_000;
+    pub const COMPRESSION_MAX: u32 = 5_000_000;
 
     /// A higher compression gives more centroids. Their memory is allocated later, but `room` must have it now.
     pub fn new(compression: u64, room: Room<'_>) -> Result<TDigest, Error> {
@@ -80,7 +80,7 @@ impl TDigest {
 
     /// Returns the limit for the number of centroids.
     pub fn capacity(&self) -> usize {
-        6 * self.compression as usize + 10
+        capacity_for(self.compression)
     }
 
     /// Returns the numbers of merged and of waiting centroids.
@@ -125,7 +125,7 @@ impl TDigest {
     fn push(&mut self, centroid: Centroid) {
         let (count, capacity) = (self.centroids.len(), self.capacity());
         if count + 1 >= capacity {
-            self.merge();
+            self.merge_all();
         } else if count == self.centroids.capacity() {
             self.centroids.reserve_exact(count.max(4).min(capacity - count));
         }
@@ -137,12 +137,17 @@ impl TDigest {
 
     fn merge(&mut self) {
         if self.merged_count < self.centroids.len() {
-            let total = self.total_weight();
-            merge_centroids(&mut self.centroids, total, self.compression);
-            (self.merged_count, self.merged_weight, self.waiting_weight) = (self.centroids.len(), total, 0.0);
-            self.merge_count = self.merge_count.saturating_add(1);
-            self.cache.take();
+            self.merge_all();
         }
+    }
+
+    /// Also runs if no centroid waits, because a loaded digest can be full of merged ones.
+    fn merge_all(&mut self) {
+        let total = self.total_weight();
+        merge_centroids(&mut self.centroids, total, self.compression);
+        (self.merged_count, self.merged_weight, self.waiting_weight) = (self.centroids.len(), total, 0.0);
+        self.merge_count = self.merge_count.saturating_add(1);
+        self.cache.take();
     }
 
     fn merged(&self) -> &[Centroid] {
@@ -180,11 +185,26 @@ impl TDigest {
     }
 }
 
-/// Sorts the centroids, and joins neighbors as far as their place allows. `total` is the sum of their weights.
+fn capacity_for(compression: u32) -> usize {
+    6 * compression as usize + 10
+}
+
+/// Sorts and joins the centroids, so that a new one has room. `total` is the sum of their weights.
 fn merge_centroids(centroids: &mut Vec<Centroid>, total: f64, compression: u32) {
     // A stable sort gives the same order with each release of the standard library.
     centroids.sort_by(|one, other| one.mean.total_cmp(&other.mean));
-    let (scale, mut weight_before) = (f64::from(compression) / (2.0 * PI * total * libm::log(total)), 0.0);
+    let mut scale = f64::from(compression) / (2.0 * PI * total * libm::log(total));
+    join_neighbors(centroids, total, scale);
+    // With a low compression and a huge total, too many centroids can remain.
+    while centroids.len() + 1 >= capacity_for(compression) {
+        scale /= 2.0;
+        join_neighbors(centroids, total, scale);
+    }
+}
+
+/// Joins sorted centroids as far as their place allows. A lower `scale` allows higher weights.
+fn join_neighbors(centroids: &mut Vec<Centroid>, total: f64, scale: f64) {
+    let mut weight_before = 0.0;
     centroids.dedup_by(|next, last| {
         let weight = last.weight + next.weight;
         let has_room = |share: f64| weight * scale <= share * (1.0 - share);
@@ -228,7 +248,7 @@ impl Sketch for TDigest {
             (source.integer()?, source.small::<u32>()?, source.small::<u32>()?);
         (digest.merged_count, digest.merge_count) = (merged_count as usize, source.integer()?);
         let ([_, waiting_weight], is_from_redis) =
-            ([source.double()?, source.double()?], source.reader() == Reader::Redis);
+            ([source.double()?, source.double()?], source.form() == Reader::Redis);
         let count = digest.merged_count + if is_from_redis { 0 } else { waiting_count as usize };
         check(count <= digest.capacity())?;
         for _ in 0..count {
@@ -242,7 +262,7 @@ impl Sketch for TDigest {
         }
         check(digest.min.is_finite() && digest.max.is_finite())?;
         for centroid in &digest.centroids {
-            check(centroid.mean.is_finite() && centroid.weight >= 1.0)?;
+            check(centroid.mean.is_finite() && centroid.weight >= 1.0 && centroid.weight.fract() == 0.0)?;
             // In Redis, rounding can move a mean past an end.
             (digest.min, digest.max) = (digest.min.min(centroid.mean), digest.max.max(centroid.mean));
         }
@@ -251,7 +271,9 @@ impl Sketch for TDigest {
         let weight_of = |centroids: &[Centroid]| centroids.iter().fold(0.0, |sum, it| sum + it.weight);
         (digest.merged_weight, digest.waiting_weight) = (weight_of(merged), weight_of(waiting));
         digest.centroids.shrink_to_fit();
-        check(digest.total_weight() < STORED_WEIGHT_MAX).map(|()| digest)
+        // A merge needs exact weights.
+        let weight_max = if digest.waiting_weight > 0.0 { WEIGHT_MAX } else { STORED_WEIGHT_MAX };
+        check(digest.total_weight() < weight_max).map(|()| digest)
     }
 
     fn cells(&self) -> impl Iterator<Item = &Cells> {

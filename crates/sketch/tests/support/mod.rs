@@ -33,7 +33,7 @@ pub fn load<S: Sketch>(fields: &[Stored], reader: Reader) -> Result<S, Error> {
 struct Fields<'a>(std::slice::Iter<'a, Stored>, Reader);
 
 impl Source for Fields<'_> {
-    fn reader(&self) -> Reader {
+    fn form(&self) -> Reader {
         self.1
     }
 
