@@ -442,9 +442,7 @@ impl<'e> BatchRunner<'e> {
         copy_check::note_failure(session, command.ok(), args, error, false);
         let mut reply = ReplyWriter::new(out, session.protocol);
         if is_abort {
-            let text = error.text();
-            let reason = text.trim_start_matches("ERR ");
-            reply.error_text(&format!("EXECABORT Transaction discarded because of: {reason}"));
+            reply.error(&ReplyError::discarded_transaction(error));
         } else if is_http_request(command, args) {
             tracing::warn!(
                 "Possible SECURITY ATTACK detected. It looks like somebody is sending POST or Host: commands. \

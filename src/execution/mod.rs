@@ -34,6 +34,7 @@ pub mod replay;
 pub mod replication;
 mod request;
 pub mod required_slots;
+mod rule_space;
 pub mod scripts;
 pub(crate) mod shared_replies;
 pub mod slot_filter;

@@ -6,20 +6,16 @@ use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::effects;
 use super::queue;
-use super::registry::Command;
 use super::replication::copy_check;
+use super::rule_space::reserve_for_rules;
 use super::spec::{ADMIN, WRITE};
 use super::statistics::{self, Traffic};
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::engine::OnExpired;
 use crate::engine::clients::session::Transaction;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::propagation::feeds::Propagator;
 use crate::resp::ReplyError;
-use crate::store::ValueType;
-use crate::store::series::series_of;
-use crate::types::series::rule_log_bytes;
 
 pub fn unwatch_all(cx: &mut Cx<'_>) {
     let (engine, keyspace) = (&cx.worker.engine, &mut cx.keyspace);
@@ -37,35 +33,13 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.reply.null_array();
         return Ok(());
     }
-    reserve_for_rules(cx, transaction)?;
+    reserve_for_rules(cx, transaction).map_err(|reason| ReplyError::discarded_transaction(&reason))?;
     run_queue(cx, transaction);
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
     }
     copy_check::before_propagation(cx);
     cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
-}
-
-/// Reserves the log space for the rules of the written time series, so that a full disk does not split the transaction.
-fn reserve_for_rules(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
-    if !cx.keyspace.pending_effects.are_logged() || cx.session.must_obey() {
-        return Ok(());
-    }
-    let runs_rules = |command: &Command| command.usually_follows_links() && command.has(WRITE);
-    let mut bytes = 0;
-    for queued in transaction.queue.iter().filter(|queued| runs_rules(queue::command_of(queued))) {
-        let (command, args) = queue::request_of(queued);
-        for at in command.key_positions.indexes(args.len()) {
-            // With all slots, a slot is locked only at its first use.
-            cx.keyspace.slots.slot(SlotId::of_key(args[at]));
-            let entry = cx.keyspace.found_entry(args[at]).filter(|entry| entry.has_type(ValueType::TimeSeries));
-            bytes += entry.map_or(0, |entry| rule_log_bytes(series_of(entry)));
-        }
-    }
-    match bytes {
-        0 => Ok(()),
-        _ => cx.keyspace.pending_effects.reserve_in_advance(bytes).map_err(|_| effects::log_stopped_error(cx)),
-    }
 }
 
 /// Delays the inputs of the cluster bus, from the first command of a transaction that changes the cluster. So no

@@ -48,6 +48,13 @@ impl ReplyError {
         ReplyError::Text(format!("MISCONF Errors writing to the AOF file: {reason}").into())
     }
 
+    /// Creates the reply of an EXEC that runs none of its commands.
+    pub fn discarded_transaction(reason: &ReplyError) -> ReplyError {
+        let text = reason.text();
+        let reason = text.trim_start_matches("ERR ");
+        ReplyError::Text(format!("EXECABORT Transaction discarded because of: {reason}").into())
+    }
+
     /// Creates a text that contains bytes from a client. As in Redis, these bytes end at the first zero byte.
     pub fn with_quoted_bytes(before: &str, quoted: &[u8], after: &str) -> ReplyError {
         let end = memchr::memchr(0, quoted).unwrap_or(quoted.len());

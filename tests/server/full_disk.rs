@@ -472,21 +472,25 @@ fn a_full_disk_splits_no_transaction_of_samples_with_rules() {
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
     let (mut client, mut times) = (server.client(), 1..);
-    check(&mut client, "TS.CREATE raw");
+    check(&mut client, "SELECT 1\nTS.CREATE raw");
     for rule in 0..8 {
         check(&mut client, &format!("TS.CREATE sum{rule}\nTS.CREATERULE raw sum{rule} AGGREGATION sum 1"));
     }
     disk.fill_up_to(0);
     let refusal = (0..1000).find_map(|_| {
-        client.run("MULTI");
+        for line in ["SELECT 0", "MULTI", "SELECT 1"] {
+            client.run(line);
+        }
         times.by_ref().take(200).for_each(|time| _ = client.run(&format!("TS.ADD raw {time} 1")));
         let reply = client.run("EXEC");
         let Reply::Array(replies) = reply else { return Some(reply) };
         assert!(!replies.iter().any(Reply::is_error), "the transaction made only some of its changes");
         None
     });
-    assert!(refusal.expect("the disk is full").is_error());
+    let refusal = refusal.expect("the disk is full");
+    assert!(matches!(&refusal, Reply::Error(text) if text.starts_with(b"EXECABORT")), "{refusal:?}");
     disk.empty();
+    check(&mut client, "SELECT 1");
     wait_until("writes work", || !client.run("TS.ADD raw * 1").is_error());
 }
 

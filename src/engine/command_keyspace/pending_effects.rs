@@ -17,8 +17,8 @@ pub struct PendingEffects<'a> {
     propagator: Option<Propagator<'a>>,
     /// Log space that is reserved for the effects of this command or transaction, in bytes.
     reserved_bytes: usize,
-    /// The part of `reserved_bytes` that no command has claimed yet.
-    unclaimed_bytes: usize,
+    /// The part of `reserved_bytes` that is left for the rules of time series in this transaction.
+    rule_bytes: usize,
     /// True if a script has switched off replication with `redis.set_repl`.
     pub skips_replicas: bool,
     /// Allocated when the first effect is collected, because most commands do not collect effects.
@@ -36,7 +36,7 @@ struct CollectedEffects {
 impl<'a> PendingEffects<'a> {
     #[inline(always)]
     pub(super) fn new(propagator: Option<Propagator<'a>>) -> PendingEffects<'a> {
-        PendingEffects { propagator, reserved_bytes: 0, unclaimed_bytes: 0, skips_replicas: false, collected: None }
+        PendingEffects { propagator, reserved_bytes: 0, rule_bytes: 0, skips_replicas: false, collected: None }
     }
 
     pub fn propagator(&self) -> Option<Propagator<'a>> {
@@ -95,32 +95,38 @@ impl<'a> PendingEffects<'a> {
     /// its changes.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
         let Some(propagator) = self.propagator else { return Ok(()) };
-        let claimed = bytes.min(self.unclaimed_bytes);
-        let needed = self.reserved_bytes + bytes - claimed;
-        if self.is_empty() && claimed == 0 {
+        let needed = self.reserved_bytes + bytes;
+        if self.is_empty() {
             propagator.reserve(needed)?
         } else {
             propagator.reserve_for_rest(needed)?
         }
-        (self.reserved_bytes, self.unclaimed_bytes) = (needed, self.unclaimed_bytes - claimed);
+        self.reserved_bytes = needed;
         Ok(())
     }
 
-    /// Reserves log space that the commands of a transaction will ask for.
-    pub fn reserve_in_advance(&mut self, bytes: usize) -> Result<(), JournalError> {
-        self.reserve_log_space(bytes).map(|()| self.unclaimed_bytes += bytes)
+    /// Reserves log space for the rules that the samples of a transaction will run.
+    pub fn reserve_for_rules(&mut self, bytes: usize) -> Result<(), JournalError> {
+        self.reserve_log_space(bytes).map(|()| self.rule_bytes += bytes)
+    }
+
+    /// Takes up to `bytes` from the space for rules. Returns the rest, which the caller must reserve.
+    pub fn take_rule_space(&mut self, bytes: usize) -> usize {
+        let taken = bytes.min(self.rule_bytes);
+        self.rule_bytes -= taken;
+        bytes - taken
     }
 
     /// Reduces the reserved log space to the size of the pending effects. Each command reserves more than it needs, so
     /// a long script would otherwise accumulate unused space.
     pub fn release_unused_reserve(&mut self) {
-        self.unclaimed_bytes = 0;
+        self.rule_bytes = 0;
         self.reserved_bytes = self.collected.as_ref().map_or(0, |collected| collected.for_log.bytes());
     }
 
     /// Sets the log space that was reserved for all commands of a transaction. Called before the first of them runs.
     pub fn set_reserved_bytes(&mut self, bytes: usize) {
-        (self.reserved_bytes, self.unclaimed_bytes) = (bytes, 0);
+        (self.reserved_bytes, self.rule_bytes) = (bytes, 0);
     }
 
     /// Returns true if the log has `bytes` of space to record the removal of expired keys. Write commands have already
@@ -131,7 +137,7 @@ impl<'a> PendingEffects<'a> {
 
     /// Prepares for a command of another client, which reserves its log space itself.
     pub(super) fn switch_client(&mut self) {
-        (self.reserved_bytes, self.unclaimed_bytes) = (0, 0);
+        (self.reserved_bytes, self.rule_bytes) = (0, 0);
         if let Some(propagator) = &mut self.propagator {
             propagator.may_write = true;
         }
