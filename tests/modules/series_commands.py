@@ -12,7 +12,7 @@ from math import isclose, isnan
 from random import Random
 
 from series_values import AGGREGATORS, groups, returning, rule, single, until_loss
-from servers import Client, Server, follow, redis_with_series, wait_until
+from servers import REDIS, Client, Server, follow, redis_with_series, wait_until
 
 EDGES = """
 SET s x; CREATE a LABELS x 1 y 2; CREATE a; CREATE s; ADD s 1 1; GET s; GET no; GET a; GET a foo; GET a latest x; INFO a
@@ -175,7 +175,10 @@ def compare_keys_like_options(primary, replica):
         # TS.RANGE of Redis can also take the key for an option.
         primary.client.raw("RENAME", key, "plain")
         assert primary.client("WAIT", 1, 30_000) == b"1", (key, replica.log())
-        assert is_same(*(it.client.raw("TS.RANGE", "plain", "-", "+") for it in (primary, replica))), key
+        expected, found = (it.client.raw("TS.RANGE", "plain", "-", "+") for it in (primary, replica))
+        assert is_same(expected, found), key
+        # Redis refuses some of these writes.
+        assert expected.startswith((b"*1", b"*2")) or primary.process.args[0] == str(REDIS), (key, expected)
         replica.client("REPLICAOF", "NO", "ONE")
 
 

@@ -170,7 +170,7 @@ impl Rule {
     }
 
     /// Returns the state of the open bucket. As in Redis, it leaves out the expired samples.
-    /// If a skipped sample would damage the state in Redis, it uses all stored samples, like the repair at a load.
+    /// If Redis would wrongly include a skipped sample, this function also uses the expired samples, as a load does.
     fn accumulate_open(&self, open: &Range<u64>, samples: &Samples, results: &mut RuleResults) -> Accumulator {
         let mut of_bucket = RuleResults::default();
         let accumulator = self.accumulate(open, samples, &mut of_bucket);

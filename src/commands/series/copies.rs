@@ -28,7 +28,7 @@ pub(super) fn note_other_result(cx: &mut Cx<'_>) {
     }
 }
 
-/// Call it after a write that has these options. Redis also takes the key for an option if it has such a name.
+/// Causes a full sync if the key has the name of one of `options`. Redis reads such a key as the option.
 #[inline]
 pub(super) fn note_key_like_option(cx: &mut Cx<'_>, key: &[u8], options: &[&str]) {
     if options.iter().any(|option| is_word(key, option)) {
