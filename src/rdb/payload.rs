@@ -26,6 +26,8 @@ pub enum PayloadError {
     Format,
     /// A type of value that Cairn does not support.
     UnsupportedType(String),
+    /// See [`PayloadBuffer::limit_sketches`].
+    NoRoom,
 }
 
 /// Memory for decoding payloads. It can be used for many payloads, one after the other.
@@ -36,6 +38,11 @@ impl PayloadBuffer {
     /// Creates a buffer. `limits` determine the encoding of decoded collections.
     pub fn with_limits(limits: EncodingLimits) -> PayloadBuffer {
         PayloadBuffer(ValueBuffer::with_limits(limits))
+    }
+
+    /// Refuses a sketch whose cells need more than this memory. Its payload can be a hundred times smaller.
+    pub fn limit_sketches(&mut self, bytes_max: Option<u64>) {
+        self.0.sketch_bytes_max = bytes_max;
     }
 }
 
@@ -85,6 +92,7 @@ pub fn decode<'a>(
     let read = source.read_byte().and_then(|type_byte| value::read(&mut source, type_byte, b"", 0, &mut buffer.0));
     read.map_err(|error| match error.fault {
         RdbFault::UnsupportedType { name, .. } => PayloadError::UnsupportedType(name),
+        RdbFault::NoRoom => PayloadError::NoRoom,
         _ => PayloadError::Format,
     })
 }

@@ -8,7 +8,7 @@ use cairn_sketch::{Bloom, Cells, Chunks, CountMin, Cuckoo, Error, Field, Reader,
 
 use super::features::Feature;
 use super::rdb::checksum_reader::ChecksumReader;
-use super::rdb::error::RdbError;
+use super::rdb::error::{RdbError, RdbFault};
 use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
 use super::rdb::module_fields::FieldReader;
@@ -82,13 +82,17 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
     fn read_rdb<'a, R: Read>(
         source: &mut ChecksumReader<R>,
         _: u8,
-        _: &'a mut ValueBuffer,
+        buffer: &'a mut ValueBuffer,
     ) -> Result<RdbValue<'a>, RdbError> {
-        let mut fields = FieldReader::new(source);
-        let sketch = S::read(&mut fields);
-        let what =
-            if matches!(sketch, Err(Error::TooLarge)) { "a sketch that is too large" } else { "an invalid sketch" };
-        Ok(RdbValue::Decoded(sketch_value(fields.finish(sketch.ok(), what)?)))
+        let room_bytes = buffer.sketch_bytes_max.unwrap_or(u64::MAX);
+        let mut stored = StoredSketch { fields: FieldReader::new(source), room_bytes };
+        let sketch = S::read(&mut stored);
+        let what = match sketch {
+            Err(Error::NoRoom) => return Err(source.error(RdbFault::NoRoom)),
+            Err(Error::TooLarge) => "a sketch that is too large",
+            _ => "an invalid sketch",
+        };
+        Ok(RdbValue::Decoded(sketch_value(stored.fields.finish(sketch.ok(), what)?)))
     }
 
     fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
@@ -128,22 +132,32 @@ pub fn emit_for_redis(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[
     out.finish();
 }
 
-impl<R: Read> Source for FieldReader<'_, R> {
+/// A sketch in RDB data.
+struct StoredSketch<'a, R: Read> {
+    fields: FieldReader<'a, R>,
+    /// The memory that is left for cells.
+    room_bytes: u64,
+}
+
+impl<R: Read> Source for StoredSketch<'_, R> {
     fn integer(&mut self) -> Result<u64, Error> {
-        self.next_integer().ok_or(Error::Invalid)
+        self.fields.next_integer().ok_or(Error::Invalid)
     }
 
     fn double(&mut self) -> Result<f64, Error> {
-        self.next_double().ok_or(Error::Invalid)
+        self.fields.next_double().ok_or(Error::Invalid)
     }
 
     fn text(&mut self) -> Result<Vec<u8>, Error> {
-        self.next_text().ok_or(Error::Invalid)
+        self.fields.next_text().ok_or(Error::Invalid)
     }
 
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
+        self.room_bytes = self.room_bytes.checked_sub(byte_count as u64).ok_or(Error::NoRoom)?;
         let mut cells = Cells::zeroed(0);
-        self.visit_next_text(byte_count as u64, |piece| cells.append(piece, byte_count)).ok_or(Error::Invalid)?;
+        self.fields
+            .visit_next_text(byte_count as u64, |piece| cells.append(piece, byte_count))
+            .ok_or(Error::Invalid)?;
         Ok(cells)
     }
 }

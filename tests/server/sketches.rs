@@ -4,7 +4,7 @@
 use crate::conformance::check_fixtures;
 use crate::discarded_writes::{OPTIONS, follow};
 use crate::replication::wait_until_in_sync;
-use crate::support::{DataDirectory, Server, check, start_cluster};
+use crate::support::{DataDirectory, Reply, Server, check, start_cluster};
 
 #[test]
 fn each_family_answers_its_questions() {
@@ -54,10 +54,11 @@ fn a_sketch_that_is_too_large_is_refused() {
         BF.RESERVE a 1e-200 1000000000               => contains "at most 16 GB"
         CMS.INITBYDIM a 4000000000 4000000000        => contains "at most 16 GB"
         TDIGEST.CREATE a COMPRESSION 100001          => contains "at most 100000"
+        TOPK.RESERVE a 1000001                       => contains "at most 1000000"
         CONFIG SET maxmemory 100mb                   => +OK
         BF.RESERVE a 0.01 100000000                  => contains "OOM"
         CF.RESERVE a 200000000                       => contains "OOM"
-        TOPK.RESERVE a 10000000                      => contains "OOM"
+        TOPK.RESERVE a 10 10000000 5 0.9             => contains "OOM"
         EXISTS a                                     => :0
         CONFIG SET maxmemory-policy allkeys-lru      => +OK
         CMS.INITBYDIM a 10000000 5                   => contains "OOM"
@@ -87,6 +88,34 @@ fn the_dump_of_a_sparse_filter_is_short() {
     client.command(&[&b"RESTORE"[..], b"copy", b"0", payload.bytes()]);
     check(&mut client, "BF.MEXISTS copy item other => [:1 :0]");
     assert!(client.command(&["DUMP", "copy"]) == payload);
+}
+
+#[test]
+fn a_restored_sketch_must_fit_into_the_memory() {
+    let server = Server::start();
+    let mut client = server.client();
+    check(&mut client, "CMS.INITBYDIM large 4000000 5");
+    let payload = client.command(&["DUMP", "large"]);
+    check(&mut client, "FLUSHALL SYNC\nSET other 1\nCONFIG SET maxmemory 70mb maxmemory-policy allkeys-lru");
+    let restore = [&b"RESTORE"[..], b"large", b"0", payload.bytes()];
+    assert!(matches!(client.command(&restore), Reply::Error(text) if text.starts_with(b"OOM the filter")));
+    check(&mut client, "DBSIZE => :1\nCONFIG SET maxmemory 1gb");
+    assert_eq!(client.command(&restore), Reply::ok());
+}
+
+#[test]
+fn a_growth_factor_of_0_acts_like_nonscaling_but_not_in_a_replay() {
+    let (directory, fixed) = (DataDirectory::new(), ["--bf-expansion-factor", "0"]);
+    let server = Server::start_on(&directory, &[]);
+    check(&mut server.client(), "BF.INSERT old CAPACITY 2 EXPANSION 3 ITEMS a b c d => [:1 :1 :1 :1]");
+    drop(server);
+    let conversation = r#"
+        BF.MEXISTS old a b c d               => [:1 :1 :1 :1]
+        BF.RESERVE new 0.01 10 EXPANSION 3   => contains "cannot expand"
+        BF.INSERT new EXPANSION 3 ITEMS a    => [:1]
+        BF.INFO new EXPANSION                => [nil]
+    "#;
+    check(&mut Server::start_on(&directory, &fixed).client(), conversation);
 }
 
 /// The replica and the restarted server have the default settings, and no memory limit.

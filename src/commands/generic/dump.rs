@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::put_new_key;
 use crate::base::number::DecimalText;
 use crate::commands::arguments::ArgumentReader;
+use crate::commands::sketch;
 use crate::config::choices::SnapshotDialect;
 use crate::engine::memory::eviction::clock_format;
 use crate::engine::messages::notify::GENERIC;
@@ -99,6 +100,7 @@ fn payload_error(error: PayloadError) -> ReplyError {
             tracing::warn!("RESTORE refused a payload because its integrity check failed.");
             ReplyError::new("ERR Bad data format")
         }
+        PayloadError::NoRoom => cairn_sketch::Error::NoRoom.into(),
         PayloadError::UnsupportedType(name) => {
             ReplyError::Text(format!("ERR Bad data format: value type '{name}' is not supported yet").into())
         }
@@ -119,6 +121,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     reader.finish()?;
     let mut buffer = PayloadBuffer::with_limits(EncodingLimits::from_config(cx.config()));
+    buffer.limit_sketches(sketch::restored_bytes_max(cx));
     let corrected = cx
         .engine()
         .debug

@@ -4,8 +4,8 @@ use cairn_sketch::{Bloom, Chunks, Error, Sketch};
 
 use super::chunks::{load_chunk, write_chunk};
 use super::{
-    BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_word,
-    parse_in, parse_number, parse_share, read, reply_to_each, room, store, wrong_arity,
+    BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
+    is_word, parse_in, parse_number, parse_share, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::config::Config;
@@ -50,7 +50,9 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         parse_in(text, 0..=GROWTH_MAX, ["ERR bad expansion", "ERR expansion must be in the range [0, 32768]"])
     };
     let growth = options.iter().position(|option| is_word(option, "EXPANSION")).map(parse_growth).transpose()?;
-    let growth = match (growth, options.iter().any(|option| is_word(option, "NONSCALING"))) {
+    // As in Redis, the directive can act like NONSCALING. A replay must not depend on it.
+    let is_fixed_by_default = cx.config().bf_expansion_factor == 0 && !is_final(cx);
+    let growth = match (growth, is_fixed_by_default || options.iter().any(|option| is_word(option, "NONSCALING"))) {
         (Some(1..), true) => return Err(ReplyError::new("Nonscaling filters cannot expand")),
         (_, true) => 0,
         (_, false) => growth.unwrap_or(cx.config().bf_expansion_factor),
@@ -119,7 +121,8 @@ pub fn madd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// BF.INSERT key [CAPACITY capacity] [ERROR error_rate] [EXPANSION growth] [NOCREATE] [NONSCALING] ITEMS item [item ...]
 pub fn insert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (mut settings, mut may_create, mut may_grow, mut rest) = (Settings::of(cx.config()), true, true, &args[2..]);
+    let (mut settings, mut may_create, mut rest) = (Settings::of(cx.config()), true, &args[2..]);
+    let mut may_grow = settings.growth > 0;
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {
         // As in Redis, the first letters of an option are enough.

@@ -18,7 +18,7 @@ use crate::base::double::parse_double;
 use crate::base::number::{parse_i64, parse_u64};
 use crate::commands::arguments::{is_word, wrong_arity};
 use crate::engine::CommandKeyspace;
-use crate::engine::memory::eviction::has_room_for;
+use crate::engine::memory::eviction::room_bytes;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
 use crate::execution::effects::{must_propagate_result, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
@@ -72,7 +72,14 @@ fn is_final(cx: &Cx<'_>) -> bool {
 
 fn room<'a>(cx: &Cx<'a>) -> impl Fn(usize) -> bool + use<'a> {
     let (engine, config, is_final) = (cx.engine(), cx.config(), is_final(cx));
-    move |bytes| is_final || bytes < CHECKED_BYTES_MIN || has_room_for(engine, config, bytes as u64)
+    move |bytes| {
+        is_final || bytes < CHECKED_BYTES_MIN || room_bytes(engine, config).is_none_or(|room| bytes as u64 <= room)
+    }
+}
+
+/// Returns the limit for the cells of a sketch that RESTORE loads, in bytes.
+pub(super) fn restored_bytes_max(cx: &Cx<'_>) -> Option<u64> {
+    room_bytes(cx.engine(), cx.config()).filter(|_| !is_final(cx)).map(|room| room.max(CHECKED_BYTES_MIN as u64))
 }
 
 fn read<'k, S: TypedSketch>(keyspace: &'k mut CommandKeyspace<'_>, key: &[u8]) -> Result<Option<&'k S>, ReplyError> {

@@ -3,13 +3,15 @@
 use cairn_sketch::{TopK, TopKSettings};
 use smallvec::SmallVec;
 
-use super::{edit, is_word, parse_in, parse_number, read, reply_to_each, room, store, wrong_arity};
+use super::{edit, is_final, is_word, parse_in, parse_number, read, reply_to_each, room, store, wrong_arity};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 const MISSING: ReplyError = ReplyError::new("TopK: key does not exist");
 /// The time of an addition grows with its increment.
 const INCREMENT_MAX: u64 = 100_000;
+/// Limit for the length of a list that a client can ask for. A snapshot copies the whole list under the lock.
+const CLIENT_K_MAX: u32 = 1_000_000;
 
 /// TOPK.RESERVE key k [width depth decay]
 pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -24,6 +26,9 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if let [width, depth, decay] = args[3..] {
         (settings.width, settings.depth) = (parse(width, "TopK: invalid width")?, parse(depth, "TopK: invalid depth")?);
         settings.decay = parse_number(decay).filter(|decay| *decay > 0.0 && *decay <= 1.0).ok_or(BAD_DECAY)?;
+    }
+    if settings.k > CLIENT_K_MAX && !is_final(cx) {
+        return Err(ReplyError::Text(format!("TopK: k must be at most {CLIENT_K_MAX}").into()));
     }
     store(cx, args[1], TopK::new(settings, &room(cx))?)?;
     cx.reply.ok();

@@ -61,10 +61,10 @@ pub enum EvictionResult {
     Failed,
 }
 
-/// Returns true if a new value of this size fits into `maxmemory`, possibly after evictions.
-pub fn has_room_for(engine: &Engine, config: &Config, bytes: u64) -> bool {
+/// Returns the size of the largest new value that fits into `maxmemory`, possibly after evictions. `None` means no limit.
+pub fn room_bytes(engine: &Engine, config: &Config) -> Option<u64> {
     let may_evict = config.maxmemory_policy != MaxmemoryPolicy::Noeviction;
-    config.maxmemory == 0 || bytes + if may_evict { 0 } else { counted_bytes(engine) } <= config.maxmemory
+    (config.maxmemory > 0).then(|| config.maxmemory.saturating_sub(if may_evict { 0 } else { counted_bytes(engine) }))
 }
 
 /// Returns the memory that counts for `maxmemory`. Memory that will be freed soon and the buffers of replicas do not

@@ -45,6 +45,8 @@ pub enum RdbFault {
         bytes: u64,
         bytes_max: u64,
     },
+    /// A sketch needs more memory than the caller allows.
+    NoRoom,
     Damaged(&'static str),
     DamagedValue {
         what: &'static str,
@@ -104,6 +106,7 @@ impl fmt::Display for RdbError {
             RdbFault::TooLong { bytes, bytes_max } => {
                 write!(out, "a string of {bytes} bytes at offset {offset} exceeds the limit of {bytes_max} bytes")
             }
+            RdbFault::NoRoom => write!(out, "the sketch at offset {offset} does not fit into the memory"),
             RdbFault::Damaged(what) => write!(out, "{what} at offset {offset}"),
             RdbFault::DamagedValue { what, key } => write!(out, "{what} at offset {offset}, in key {}", ShownKey(key)),
             RdbFault::Empty => write!(out, "an empty collection at offset {offset}"),
