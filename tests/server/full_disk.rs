@@ -481,7 +481,10 @@ fn a_full_disk_splits_no_transaction_of_samples_with_rules() {
         for line in ["SELECT 0", "MULTI", "SELECT 1"] {
             client.run(line);
         }
-        times.by_ref().take(200).for_each(|time| _ = client.run(&format!("TS.ADD raw {time} 1")));
+        let added: Vec<u64> = times.by_ref().take(200).collect();
+        added.iter().for_each(|time| _ = client.run(&format!("TS.ADD raw {time} 1")));
+        // Each delete reserves much more space than it uses.
+        added.iter().step_by(2).for_each(|time| _ = client.run(&format!("TS.DEL raw {time} {time}")));
         let reply = client.run("EXEC");
         let Reply::Array(replies) = reply else { return Some(reply) };
         assert!(!replies.iter().any(Reply::is_error), "the transaction made only some of its changes");

@@ -120,8 +120,17 @@ impl<'a> PendingEffects<'a> {
     /// Reduces the reserved log space to the size of the pending effects. Each command reserves more than it needs, so
     /// a long script would otherwise accumulate unused space.
     pub fn release_unused_reserve(&mut self) {
-        self.rule_bytes = 0;
-        self.reserved_bytes = self.collected.as_ref().map_or(0, |collected| collected.for_log.bytes());
+        (self.reserved_bytes, self.rule_bytes) = (self.log_bytes(), 0);
+    }
+
+    /// Like [`PendingEffects::release_unused_reserve`], between two commands of a transaction. Keeps the space for
+    /// rules, and the `queue_bytes` that EXEC has reserved for the requests.
+    pub fn release_unused_additions(&mut self, queue_bytes: usize) {
+        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + self.rule_bytes + queue_bytes);
+    }
+
+    fn log_bytes(&self) -> usize {
+        self.collected.as_ref().map_or(0, |collected| collected.for_log.bytes())
     }
 
     /// Sets the log space that was reserved for all commands of a transaction. Called before the first of them runs.
