@@ -68,6 +68,11 @@ choices! {
     JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
     /// What a query does after its timeout.
     OnTimeout { Fail = "fail", Return = "return" }
+    /// The method that gives scores to the hits of a query.
+    ScorerName {
+        Bm25 = "BM25STD", Normalized = "BM25STD.NORM", Tangent = "BM25STD.TANH", Document = "DOCSCORE",
+        TfIdf = "TFIDF", TfIdfByLength = "TFIDF.DOCNORM", OldBm25 = "BM25", Hamming = "HAMMING", DisMax = "DISMAX",
+    }
     /// The value that remains if a timestamp of a time series gets a second value.
     SeriesPolicy { Block = "block", First = "first", Last = "last", Min = "min", Max = "max", Sum = "sum" }
     /// The format of a time series in RDB files.

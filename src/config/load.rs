@@ -168,6 +168,8 @@ pub(super) struct ConfigLoader {
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
+    /// Names of the directives of modules that Cairn does not have.
+    unknown_directives: Vec<String>,
 }
 
 impl ConfigLoader {
@@ -180,6 +182,7 @@ impl ConfigLoader {
             included_users: HashSet::new(),
             parse_state,
             module_directive: None,
+            unknown_directives: Vec::new(),
         }
     }
 
@@ -232,6 +235,7 @@ impl ConfigLoader {
                             .to_string(),
                     )
                 });
+                self.unknown_directives.push(name);
             } else {
                 self.apply_directive(&name, arguments).map_err(fault)?;
                 if name == "user" && depth > 0 {
@@ -295,7 +299,8 @@ impl ConfigLoader {
         {
             return Err(fault);
         }
-        let mut warnings = Vec::new();
+        let warn = |name| format!("The directive {name} has no effect. Cairn does not have this setting of a module.");
+        let mut warnings: Vec<String> = self.unknown_directives.iter().map(warn).collect();
         if self.config.cluster_enabled && self.config.replicaof.is_some() {
             return Err(LoadError::general("replicaof directive not allowed in cluster mode"));
         }
@@ -413,6 +418,13 @@ mod tests {
         assert_eq!(reason("sentinel monitor x"), "sentinel directive while not in sentinel mode");
         assert!(reason("mod.x 1").starts_with("Module Configuration detected"));
         assert!(load_text("mod.x 1\nsearch-workers 4\nloadmodule /x.so").is_ok());
+    }
+
+    #[test]
+    fn an_unknown_directive_of_a_module_gives_a_warning() {
+        let text = "loadmodule /redisearch.so\nsearch-min-prefix 1\nsearch-timeout 5";
+        let loaded = load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text.as_bytes()).unwrap();
+        assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-min-prefix has no effect")));
     }
 
     #[test]

@@ -18,7 +18,11 @@ pub const SEARCH: Module = Module {
     version: 80800,
     files: &["redisearch.so"],
     arguments: &[
+        ("BM25STD_TANH_FACTOR", "search-bm25std-tanh-factor"),
+        ("CURSOR_MAX_IDLE", "search-cursor-max-idle"),
         ("DEFAULT_DIALECT", "search-default-dialect"),
+        ("DEFAULT_SCORER", "search-default-scorer"),
+        ("INDEX_CURSOR_LIMIT", "search-index-cursor-limit"),
         ("MAXSEARCHRESULTS", "search-max-search-results"),
         ("ON_TIMEOUT", "search-on-timeout"),
         ("TIMEOUT", "search-timeout"),

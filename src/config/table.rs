@@ -600,6 +600,15 @@ section "Shutdown" {
 section "Indexes" {
     /// The dialect of queries without the option DIALECT.
     search_default_dialect: usize = 1, "search-default-dialect", Integer(1, 4), [MUTABLE], Supported;
+    /// The scorer of queries without the option SCORER.
+    search_default_scorer: ScorerName = ScorerName::Bm25, "search-default-scorer", Enum(ScorerName::NAMES), [MUTABLE],
+        Supported;
+    /// The factor of the scorer BM25STD.TANH, for queries without the option BM25STD_TANH_FACTOR.
+    search_bm25std_tanh_factor: u64 = 4, "search-bm25std-tanh-factor", Integer(1, 10_000), [MUTABLE], Supported;
+    /// Milliseconds without a read after which a cursor of FT.AGGREGATE ends. MAXIDLE can only lower this time.
+    search_cursor_max_idle: u64 = 300_000, "search-cursor-max-idle", Integer(1, LONG_MAX), [MUTABLE], Supported;
+    /// Limit for the cursors of one index on this node.
+    search_index_cursor_limit: usize = 128, "search-index-cursor-limit", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Limit for the offset plus the count of LIMIT in FT.SEARCH.
     search_max_search_results: usize = 1_000_000, "search-max-search-results", Integer(0, LONG_MAX), [MUTABLE],
         Supported;
@@ -611,11 +620,11 @@ section "Indexes" {
 }
 
 section "Filters" {
-    /// Share of false positives of a new Bloom filter, if the command gives no error rate.
+    /// Share of false positives of a new Bloom filter, if the command gives no error rate. Filters use at most 0.25.
     bf_error_rate: String = "0.01".into(), "bf-error-rate", Text(TextFormat::Share), [MUTABLE], Supported;
     /// Number of items after which a new Bloom filter grows, if the command gives no capacity.
     bf_initial_size: u64 = 100, "bf-initial-size", Integer(1, 1 << 30), [MUTABLE], Supported;
-    /// Factor by which a new Bloom filter grows. 0 means that a full filter refuses new items.
+    /// Factor by which a new Bloom filter grows. 0 acts like NONSCALING in each command: a full filter refuses new items.
     bf_expansion_factor: u64 = 2, "bf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
     /// Capacity of a new cuckoo filter, if the command gives none.
     cf_initial_size: u64 = 1024, "cf-initial-size", Integer(2, 1 << 30), [MUTABLE], Supported;
@@ -644,10 +653,10 @@ section "Time series" {
     /// `aggregator:duration:retention[:alignment]`. The units are m (milliseconds), s, M (minutes), h and d.
     ts_compaction_policy: String = String::new(), "ts-compaction-policy", Text(TextFormat::CompactionPolicy), [MUTABLE],
         Supported;
-    /// The ENCODING of the destinations of these rules. It affects only RDB files and DUMP.
+    /// The ENCODING of the destinations of these rules. It affects RDB files, DUMP and the number of expired samples.
     ts_encoding: SeriesEncoding = SeriesEncoding::Compressed, "ts-encoding", Enum(SeriesEncoding::NAMES), [MUTABLE],
         Supported;
-    /// The CHUNK_SIZE of a time series that is created without this option. It affects only RDB files and DUMP.
+    /// The CHUNK_SIZE of a time series that is created without this option. It affects the same things as ts-encoding.
     ts_chunk_size_bytes: u64 = 4096, "ts-chunk-size-bytes", Integer(48, 1 << 20), [MUTABLE], Supported;
     /// Threads for the queries of a cluster.
     ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],

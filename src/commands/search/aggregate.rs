@@ -15,12 +15,11 @@ use crate::base::random;
 use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::Engine;
 use crate::engine::search::SlotAccess;
-use crate::engine::search::cursors::{CURSORS_PER_INDEX_MAX, Cursor};
+use crate::engine::search::cursors::Cursor;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 const ROWS_PER_READ: usize = 1000;
-const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 
 pub(super) struct AggregateRequest<'a> {
     pub selection: Selection<'a>,
@@ -45,14 +44,14 @@ struct CursorOptions {
 
 impl CursorOptions {
     /// As in Redis, 0 means the default.
-    fn parse(arguments: &mut Arguments<'_>) -> Result<CursorOptions, ReplyError> {
-        let mut options = CursorOptions { count: ROWS_PER_READ, idle_ms_max: CURSOR_IDLE_MS_MAX };
+    fn parse(arguments: &mut Arguments<'_>, idle_ms_max: u64) -> Result<CursorOptions, ReplyError> {
+        let mut options = CursorOptions { count: ROWS_PER_READ, idle_ms_max };
         loop {
             if arguments.skip("COUNT") {
                 options.count = Some(arguments.count()?).filter(|count| *count > 0).unwrap_or(ROWS_PER_READ);
             } else if arguments.skip("MAXIDLE") {
-                let idle_ms = Some(arguments.count()? as u64).filter(|ms| (1..CURSOR_IDLE_MS_MAX).contains(ms));
-                options.idle_ms_max = idle_ms.unwrap_or(CURSOR_IDLE_MS_MAX);
+                let idle_ms = Some(arguments.count()? as u64).filter(|ms| (1..idle_ms_max).contains(ms));
+                options.idle_ms_max = idle_ms.unwrap_or(idle_ms_max);
             } else {
                 return Ok(options);
             }
@@ -105,7 +104,9 @@ impl<'a> AggregateRequest<'a> {
             }
             match (arguments.option.as_str(), hybrid) {
                 ("ADDSCORES", None) => adds_scores = true,
-                ("WITHCURSOR", None) => form = Form::Cursor(CursorOptions::parse(&mut arguments)?),
+                ("WITHCURSOR", None) => {
+                    form = Form::Cursor(CursorOptions::parse(&mut arguments, settings.cursor_idle_ms_max)?)
+                }
                 ("NOSORT", Some(_)) => {}
                 _ => selection.parse_option(&mut arguments)?,
             }
@@ -246,8 +247,9 @@ fn write_and_keep(engine: &Engine, mut cursor: Cursor, call: &Call, reply: &mut 
     write_rows(&mut cursor.table, cursor.count, call, reply)?;
     // As in Redis, only the first reply has the total.
     cursor.table.total = 0;
-    let id = if cursor.table.row_count() == 0 { Some(0) } else { engine.indexes.cursors.put(cursor) };
-    let too_many = || error(format!("ERR an index can have at most {CURSORS_PER_INDEX_MAX} cursors on one node"));
+    let count_max = call.settings.cursors_max;
+    let id = if cursor.table.row_count() == 0 { Some(0) } else { engine.indexes.cursors.put(cursor, count_max) };
+    let too_many = || error(format!("ERR an index can have at most {count_max} cursors on one node"));
     reply.unsigned(id.ok_or_else(too_many)?);
     Ok(())
 }

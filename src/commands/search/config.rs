@@ -2,6 +2,7 @@
 
 use super::selection::Settings;
 use crate::commands::server;
+use crate::config::choices::Choice;
 use crate::config::find_directive;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
@@ -9,7 +10,7 @@ use crate::resp::{Protocol, ReplyError};
 /// The name of an option, its directive, and its value.
 type Row = (&'static str, &'static str, fn(Settings) -> String);
 
-const OPTIONS: [Row; 4] = [
+const OPTIONS: [Row; 8] = [
     ("DEFAULT_DIALECT", "search-default-dialect", |settings| settings.dialect.to_string()),
     ("MAXSEARCHRESULTS", "search-max-search-results", |settings| match settings.results_max as u64 {
         UNLIMITED => "unlimited".into(),
@@ -17,6 +18,10 @@ const OPTIONS: [Row; 4] = [
     }),
     ("ON_TIMEOUT", "search-on-timeout", |settings| if settings.allows_part { "return" } else { "fail" }.into()),
     ("TIMEOUT", "search-timeout", |settings| settings.timeout_ms.to_string()),
+    ("DEFAULT_SCORER", "search-default-scorer", |settings| settings.scorer.name().into()),
+    ("BM25STD_TANH_FACTOR", "search-bm25std-tanh-factor", |settings| settings.tanh_factor.to_string()),
+    ("CURSOR_MAX_IDLE", "search-cursor-max-idle", |settings| settings.cursor_idle_ms_max.to_string()),
+    ("INDEX_CURSOR_LIMIT", "search-index-cursor-limit", |settings| settings.cursors_max.to_string()),
 ];
 /// Options of Redis that FT.CONFIG SET accepts and ignores.
 const WITHOUT_EFFECT: &str = "FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FORK_GC_RUN_INTERVAL MAXAGGREGATERESULTS \

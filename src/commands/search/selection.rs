@@ -4,12 +4,11 @@ use cairn_search::{Definition, Dialect, Expander, FieldKind, Language, NamedDefi
 
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
-use crate::config::choices::OnTimeout;
+use crate::config::choices::{Choice, OnTimeout, ScorerName};
 use crate::resp::ReplyError;
 
 /// From this dialect on, a JSON path returns all its values, as an array.
 const DIALECT_WITH_ARRAYS: usize = 3;
-const DEFAULT_TANH_FACTOR: f64 = 4.0;
 
 /// The directives that a query uses. In a cluster, those of the coordinator apply.
 #[derive(Clone, Copy)]
@@ -20,13 +19,25 @@ pub(super) struct Settings {
     pub results_max: usize,
     /// True if a timeout or a missing shard gives a part of the results, and no error.
     pub allows_part: bool,
+    pub scorer: ScorerName,
+    pub tanh_factor: u64,
+    pub cursor_idle_ms_max: u64,
+    /// Limit for the cursors of an index.
+    pub cursors_max: usize,
 }
 
 impl Settings {
     pub fn of(config: &Config) -> Settings {
-        let (dialect, timeout_ms) = (config.search_default_dialect, config.search_timeout);
-        let allows_part = config.search_on_timeout == OnTimeout::Return;
-        Settings { dialect, timeout_ms, results_max: config.search_max_search_results, allows_part }
+        Settings {
+            dialect: config.search_default_dialect,
+            timeout_ms: config.search_timeout,
+            results_max: config.search_max_search_results,
+            allows_part: config.search_on_timeout == OnTimeout::Return,
+            scorer: config.search_default_scorer,
+            tanh_factor: config.search_bm25std_tanh_factor,
+            cursor_idle_ms_max: config.search_cursor_max_idle,
+            cursors_max: config.search_index_cursor_limit,
+        }
     }
 }
 
@@ -39,7 +50,7 @@ pub(super) struct Selection<'a> {
     pub vector_part: Option<VectorPart<'a>>,
     /// INKEYS, sorted.
     pub keys: Option<Vec<&'a [u8]>>,
-    scorer: Scorer,
+    scorer: ScorerName,
     tanh_factor: f64,
     payload: &'a [u8],
     /// True if the matches need the terms that they have.
@@ -127,8 +138,8 @@ impl<'a> Selection<'a> {
             filters: Vec::new(),
             vector_part: None,
             keys: None,
-            scorer: Scorer::Bm25,
-            tanh_factor: DEFAULT_TANH_FACTOR,
+            scorer: settings.scorer,
+            tanh_factor: settings.tanh_factor as f64,
             payload: b"",
             lists_terms: false,
             allows_part: false,
@@ -166,18 +177,7 @@ impl<'a> Selection<'a> {
                 self.tanh_factor = arguments.parse("an integer above 0", factor)? as f64;
             }
             "SCORER" => {
-                let scorer = |name: &[u8]| match &name.to_ascii_uppercase()[..] {
-                    b"BM25STD" => Some(Scorer::Bm25),
-                    b"BM25STD.NORM" => Some(Scorer::Normalized),
-                    b"BM25STD.TANH" => Some(Scorer::Tangent(DEFAULT_TANH_FACTOR)),
-                    b"DOCSCORE" => Some(Scorer::Document),
-                    b"TFIDF" => Some(Scorer::TfIdf),
-                    b"TFIDF.DOCNORM" => Some(Scorer::TfIdfByLength),
-                    b"BM25" => Some(Scorer::OldBm25),
-                    b"HAMMING" => Some(Scorer::Hamming),
-                    b"DISMAX" => Some(Scorer::DisMax),
-                    _ => None,
-                };
+                let scorer = |name: &[u8]| ScorerName::from_name(str::from_utf8(name).ok()?);
                 self.scorer = arguments.parse("a scorer such as BM25STD, TFIDF, DISMAX or DOCSCORE", scorer)?;
             }
             "FORMAT" => arguments.parse("STRING", |name| name.eq_ignore_ascii_case(b"STRING").then_some(()))?,
@@ -198,7 +198,17 @@ impl<'a> Selection<'a> {
     }
 
     pub fn scorer(&self) -> Scorer {
-        if let Scorer::Tangent(_) = self.scorer { Scorer::Tangent(self.tanh_factor) } else { self.scorer }
+        match self.scorer {
+            ScorerName::Bm25 => Scorer::Bm25,
+            ScorerName::Normalized => Scorer::Normalized,
+            ScorerName::Tangent => Scorer::Tangent(self.tanh_factor),
+            ScorerName::Document => Scorer::Document,
+            ScorerName::TfIdf => Scorer::TfIdf,
+            ScorerName::TfIdfByLength => Scorer::TfIdfByLength,
+            ScorerName::OldBm25 => Scorer::OldBm25,
+            ScorerName::Hamming => Scorer::Hamming,
+            ScorerName::DisMax => Scorer::DisMax,
+        }
     }
 
     /// Returns false if the query certainly has no shape.

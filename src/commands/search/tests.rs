@@ -278,6 +278,25 @@ fn plans_figures_and_directives_can_be_read() {
 }
 
 #[test]
+fn directives_set_the_scorer_and_limit_the_cursors() {
+    let mut server = server_with_index();
+    let query = "FT.SEARCH i red NOCONTENT WITHSCORES";
+    let standard = words(&mut server, query);
+    let expected = words(&mut server, &format!("{query} SCORER BM25STD.TANH BM25STD_TANH_FACTOR 9"));
+    run(&mut server, "CONFIG SET search-default-scorer bm25std.tanh search-bm25std-tanh-factor 9");
+    assert!(words(&mut server, query) == expected && expected != standard, "{expected} {standard}");
+    assert_eq!(words(&mut server, &format!("{query} SCORER BM25STD")), standard);
+
+    run(&mut server, "CONFIG SET search-index-cursor-limit 1 search-cursor-max-idle 1");
+    let aggregate = "FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT 1 MAXIDLE 100000";
+    let first = words(&mut server, aggregate);
+    assert!(words(&mut server, aggregate).contains("at most 1 cursors"));
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    let id = first.rsplit(':').next().unwrap();
+    assert!(words(&mut server, &format!("FT.CURSOR READ i {id}")).contains("Cursor not found"));
+}
+
+#[test]
 fn payloads_terms_and_sounds_count() {
     let mut server = TestServer::new();
     let explained = ":1 a 0.28768207245178085 +The document has the score 1.00 and the length 2. The average length is 2.00 \

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 
 use crate::base::{clock, random};
 
-pub const CURSORS_PER_INDEX_MAX: usize = 128;
 /// Some clients read an id as a signed integer with 32 bits.
 const ID_MAX: u64 = i32::MAX as u64;
 
@@ -34,10 +33,10 @@ pub struct Cursor {
 pub struct Cursors(Mutex<BTreeMap<u64, (u64, Cursor)>>);
 
 impl Cursors {
-    /// Stores a cursor, and returns its id. Returns `None` if it is new, and its index has too many cursors.
-    pub fn put(&self, mut cursor: Cursor) -> Option<u64> {
+    /// Stores a cursor, and returns its id. Returns `None` if it is new, and its index has `count_max` cursors.
+    pub fn put(&self, mut cursor: Cursor, count_max: usize) -> Option<u64> {
         let mut all = self.0.lock();
-        if cursor.id == 0 && all.values().filter(|(_, it)| it.index == cursor.index).count() >= CURSORS_PER_INDEX_MAX {
+        if cursor.id == 0 && all.values().filter(|(_, it)| it.index == cursor.index).count() >= count_max {
             return None;
         }
         while cursor.id == 0 || all.contains_key(&cursor.id) {

@@ -7,10 +7,11 @@ use crate::commands::search::call::Call;
 use crate::commands::search::series::SeriesSubject;
 use crate::commands::search::task::Kind;
 use crate::commands::series::selection;
+use crate::config::choices::{Choice, ScorerName};
 use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
-const FORMAT: u64 = 4;
+const FORMAT: u64 = 5;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {
@@ -76,6 +77,8 @@ impl Question {
         encoder.number(settings.timeout_ms);
         encoder.number(settings.results_max as u64);
         encoder.number(settings.allows_part.into());
+        encoder.bytes(settings.scorer.name().as_bytes());
+        encoder.number(settings.tanh_factor);
         encoder.finish()
     }
 
@@ -91,6 +94,8 @@ impl Question {
             call.settings.timeout_ms = decoder.number()?;
             call.settings.results_max = decoder.number().filter(|count| *count <= i64::MAX as u64)? as usize;
             call.settings.allows_part = decoder.number()? == 1;
+            call.settings.scorer = ScorerName::from_name(str::from_utf8(decoder.bytes()?).ok()?)?;
+            call.settings.tanh_factor = decoder.number().filter(|factor| *factor > 0)?;
             Some(Question { subject, assignment })
         })
     }
