@@ -463,7 +463,8 @@ fn needs_memory(worker: &Worker, session: &Session, command: &Command, args: &[&
 /// have expired.
 pub fn transaction_log_bytes(session: &Session, transaction: &Transaction) -> usize {
     let watched: usize = session.watched_keys().iter().map(|watched| del_effect_bytes(&watched.key)).sum();
-    effect_bytes_for_request(transaction.queue_bytes, transaction.queue.len()) + watched
+    let argument_count = transaction.queue.iter().map(|queued| queued.arguments.len()).sum();
+    effect_bytes_for_request(transaction.queue_bytes, argument_count) + watched
 }
 
 /// Returns true if the command may change the data set. For EXEC, this depends on the queued commands.

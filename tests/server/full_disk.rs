@@ -465,6 +465,29 @@ fn a_full_disk_splits_no_script() {
     });
 }
 
+/// The log has one record for each key of a DEL.
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_transaction_reserves_space_for_each_of_its_keys() {
+    let keys: Vec<String> = (0..200_000).map(|number| format!("{{k}}{number}")).collect();
+    let set: Vec<&str> = ["MSET"].into_iter().chain(keys.iter().flat_map(|key| [key, "1"])).collect();
+    let delete: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    for free_mb in [12, 18, 21, 25, 30] {
+        let Some(disk) = small_disk("a_transaction_reserves_space", 256 << 20) else { return };
+        let (messages, path) = (DataDirectory::new(), disk.path(""));
+        let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+        let mut client = server.client();
+        assert_eq!(client.command(&set), Reply::ok());
+        disk.fill_up_to(free_mb << 20);
+        client.run("MULTI");
+        client.command(&delete);
+        let left = if client.run("EXEC").is_error() { keys.len() } else { 0 };
+        assert_eq!(client.run("DBSIZE"), Reply::Integer(left as i64), "{free_mb} MB");
+        disk.empty();
+        wait_until("writes work", || !client.run("SET other 1").is_error());
+    }
+}
+
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn a_full_disk_splits_no_transaction_of_samples_with_rules() {
