@@ -347,7 +347,7 @@ fn any_node_answers_for_all_shards_and_rules_move_with_their_slot() {
 
 #[test]
 fn a_rule_loses_no_bucket_while_its_keys_move_one_by_one() {
-    let nodes = start_cluster("cc", 2);
+    let nodes = start_cluster("cccc", 2);
     let (source, target) = (nodes[0].id(), nodes[1].id());
     let [mut at_source, mut at_target] = [0, 1].map(|at| nodes[at].server.client());
     let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 20000 => +OK", nodes[1].server.port());
@@ -355,9 +355,20 @@ fn a_rule_loses_no_bucket_while_its_keys_move_one_by_one() {
         &mut at_source,
         &format!("{}\nTS.ADD {{bar}}raw 1 1", LINKED.replace("raw", "{bar}raw").replace("sums", "{bar}sums")),
     );
+    check(&mut at_source, "TS.ALTER {bar}sums LABELS kind sums");
     check(&mut at_target, &format!("CLUSTER SETSLOT 5061 IMPORTING {source} => +OK"));
     check(&mut at_source, &format!("CLUSTER SETSLOT 5061 MIGRATING {target} => +OK\n{}", migrate("{bar}sums")));
     check(&mut at_source, "TS.ADD {bar}raw 2 1 => :2\nTS.ADD {bar}raw 11 1 => contains \"TRYAGAIN\"");
+    let script =
+        r#"EVAL "return redis.call('TS.ADD', KEYS[1], 11, 1)" 1 {bar}raw => contains "ERR The keys of a rule""#;
+    check(&mut at_source, &format!("{script}\nTS.MGET LATEST FILTER kind=sums => contains \"TRYAGAIN\""));
+    check(&mut at_target, "ASKING\nTS.GET {bar}sums LATEST => contains \"TRYAGAIN\"");
+    for node in &nodes {
+        let mut client = node.server.client();
+        client.run("READONLY");
+        // A replica can lag.
+        client.wait_for("TS.QUERYINDEX kind=sums", &Reply::Array(vec![Reply::Bulk(b"{bar}sums".to_vec())]));
+    }
     check(&mut at_source, &migrate("{bar}raw"));
     check(&mut at_target, "ASKING\nTS.ADD {bar}raw 11 1 => :11\nASKING\nTS.GET {bar}sums => [:0 +2]");
 }

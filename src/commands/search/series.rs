@@ -12,6 +12,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::coverage::{Assignment, Layout, Remainder};
+use crate::commands::series::links::{SPLIT_RULE, moves_key_by_key};
 use crate::commands::series::selection::{Kind, Part, Selection};
 use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::{CommandResult, Cx};
@@ -137,8 +138,12 @@ impl<'a> Reader<'a> {
         let (mut reading, mut latest) = (self.read(runner, key, Latest::Unread)?, None);
         if let Reading::NeedsSource(source) = &reading {
             // The destination is read again afterwards. So it has each bucket that the source has closed.
-            latest = with_series(runner, self.db, source, |source| source.rule(key)?.latest())?.flatten();
+            let of_source = with_series(runner, self.db, source, |source| source.rule(key)?.latest())?;
+            latest = of_source.flatten();
             reading = self.read(runner, key, Latest::Read(latest))?;
+            if of_source.is_none() && !matches!(reading, Reading::Missing) && moves_key_by_key(runner.engine, key) {
+                return Err(SPLIT_RULE.into());
+            }
         }
         if let Reading::Long(series) = &reading {
             runner.leave_worker_if(true)?;

@@ -15,8 +15,8 @@ use super::options::parse_rule;
 use super::{find, peek};
 use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
-use crate::cluster::coverage::Layout;
 use crate::config::special_values::KeyspaceEvents;
+use crate::engine::Engine;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::linked_slots::LINKED_WRITE_MARKER;
 use crate::execution::spec::WRITE;
@@ -26,6 +26,10 @@ use crate::store::series::series_mut;
 use crate::store::{Entry, ValueType};
 use crate::types::series::{LOG_BYTES, rule_log_bytes};
 
+pub const SPLIT_RULE: ReplyError =
+    ReplyError::new("TRYAGAIN The keys of a rule are on two nodes while their slot moves");
+const SPLIT_RULE_IN_TRANSACTION: ReplyError =
+    ReplyError::new("ERR The keys of a rule are on two nodes while their slot moves");
 /// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, and remove the rule.
 const DELETE_OPERATIONS_MAX: usize = 6;
 
@@ -49,7 +53,9 @@ impl Links {
         for other in self.source.iter().chain(&self.destinations) {
             if cx.engine().may_link(key, other) {
                 cx.lock_linked_key(other)?;
-                check_not_moving(cx, other)?;
+                if cx.command.has(WRITE) {
+                    check_not_moving(cx, other)?;
+                }
             }
         }
         self.source.take_if(|source| !is_source(cx, source, key));
@@ -105,14 +111,19 @@ impl Links {
     }
 }
 
-/// Fails for a write if a linked key may be on the other node of a move.
+/// Fails if a linked key may be on the other node of a move.
 fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
-    let is_checked = cx.engine().cluster.is_enabled() && cx.command.has(WRITE) && !cx.session.has_final_writes();
-    let is_moving = |layout: Arc<Layout>| layout.moves_key_by_key(SlotId::of_key(key));
-    if is_checked && !cx.keyspace.exists(key) && cx.engine().layout().is_some_and(is_moving) {
-        return Err(ReplyError::new("TRYAGAIN The keys of a rule are on two nodes while their slot moves"));
+    let is_checked = cx.engine().cluster.is_enabled() && !cx.session.has_final_writes();
+    if is_checked && !cx.keyspace.exists(key) && moves_key_by_key(cx.engine(), key) {
+        // After TRYAGAIN, a client would repeat the earlier writes of its transaction or script.
+        return Err(if cx.in_exec { SPLIT_RULE_IN_TRANSACTION } else { SPLIT_RULE });
     }
     Ok(())
+}
+
+/// Returns true if the slot of a key moves with MIGRATE, from or to this shard.
+pub fn moves_key_by_key(engine: &Engine, key: &[u8]) -> bool {
+    engine.layout().is_some_and(|layout| layout.moves_key_by_key(SlotId::of_key(key)))
 }
 
 /// Returns true if `source` has a rule for `key`. The caller has locked its slot.
@@ -168,8 +179,11 @@ pub(super) fn note_linked_write(cx: &mut Cx<'_>, named: &[u8], changed: &[u8]) {
 
 /// Returns the open bucket of the rule that writes to a key.
 pub(super) fn latest(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Sample>, ReplyError> {
-    let links = Links { source: peek(cx, key).and_then(Series::source).map(Arc::from), destinations: Vec::new() };
-    Ok(links.lock(cx, key)?.source.and_then(|source| peek(cx, &source)?.rule(key)?.latest()))
+    let source = peek(cx, key).and_then(Series::source).map(<[u8]>::to_vec);
+    let Some(source) = source.filter(|source| cx.engine().may_link(key, source)) else { return Ok(None) };
+    cx.lock_linked_key(&source)?;
+    check_not_moving(cx, &source)?;
+    Ok(peek(cx, &source).and_then(|source| source.rule(key)?.latest()))
 }
 
 /// Removes each link of a key that is not in `valid`, so that it cannot become valid later.

@@ -171,7 +171,9 @@ impl Rounds<'_, '_> {
     fn ask(&self, runner: &mut Runner<'_, '_>, coverage: &Coverage) -> Result<Vec<Answered>, Stop> {
         let (engine, layout) = (runner.engine, runner.engine.layout().expect("cluster mode is on"));
         let mut assignments = coverage.assignments(&layout).ok_or(redirect::NOT_SERVED)?;
-        let reads_own_copy = self.call.reads_replicas && !redirect::lacks_shard_data(engine);
+        // A replica does not know which slots its primary imports.
+        let has_imports = assignments.get(&layout.primary).is_some_and(|asked| !asked.imported.is_empty());
+        let reads_own_copy = self.call.reads_replicas && !has_imports && !redirect::lacks_shard_data(engine);
         let own = assignments.remove(&if reads_own_copy { layout.primary } else { layout.myself });
         if !assignments.is_empty() {
             runner.require_pool()?;
