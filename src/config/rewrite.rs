@@ -128,6 +128,11 @@ pub fn rewrite_content(
         draft.write_values_with_includes(file, config, last_include).map_err(RewriteError::CannotLoad)?
     } else {
         draft.write_values(config);
+        if config.loadmodule.iter().any(|line| line.len() > 1) {
+            // These arguments can set directives.
+            let loaded = ConfigLoader::read_as(file, &draft.content()).map_err(RewriteError::CannotLoad)?;
+            draft.override_values(&loaded.config, config);
+        }
         HashSet::new()
     };
     if let Some(users) = users {
@@ -241,10 +246,15 @@ impl RewriteDraft {
             }
             (new, Err(_)) => new?,
         };
-        for directive in rewrite_check::differing_directives(&loaded.config, config) {
+        self.override_values(&loaded.config, config);
+        Ok(loaded.included_users)
+    }
+
+    /// Moves each directive to the end if a start would give it another value than in `config`.
+    fn override_values(&mut self, loaded: &Config, config: &Config) {
+        for directive in rewrite_check::differing_directives(loaded, config) {
             self.move_to_end(directive, overriding_lines(directive, config));
         }
-        Ok(loaded.included_users)
     }
 
     fn apply(&mut self, directive: &Directive, action: RewriteAction) {
@@ -454,6 +464,14 @@ mod tests {
         let lines: Vec<&str> = new.lines().filter(|line| !line.is_empty()).collect();
         assert_eq!(lines[..3], ["dir \"/\"", "port 1", &format!("include {}", included.display())]);
         assert_eq!(lines[4..], ["timeout 0", "hz 40", "save \"\"", "save 1 1", "replicaof no one"]);
+    }
+
+    #[test]
+    fn values_that_the_argument_of_a_module_would_change_move_to_the_end() {
+        let old = "dir /\nbf-initial-size 7\nloadmodule /redisbloom.so INITIAL_SIZE 5 CF_MAX_EXPANSIONS 3\n";
+        let new = rewrite(old, |config| (config.bf_initial_size, config.cf_max_expansions) = (9, 32));
+        let loaded = load_text(&new).unwrap();
+        assert_eq!((loaded.bf_initial_size, loaded.cf_max_expansions), (9, 32), "{new}");
     }
 
     #[test]
