@@ -40,7 +40,7 @@ impl PayloadBuffer {
         PayloadBuffer(ValueBuffer::with_limits(limits))
     }
 
-    /// Refuses a sketch whose cells need more than this memory. Its payload can be a hundred times smaller.
+    /// Refuses a sketch that needs more than this memory. Its payload can be a hundred times smaller.
     pub fn limit_sketches(&mut self, bytes_max: Option<u64>) {
         self.0.sketch_bytes_max = bytes_max;
     }

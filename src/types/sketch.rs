@@ -135,7 +135,7 @@ pub fn emit_for_redis(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[
 /// A sketch in RDB data.
 struct StoredSketch<'a, R: Read> {
     fields: FieldReader<'a, R>,
-    /// The memory that is left for cells.
+    /// The memory that the sketch may still allocate.
     room_bytes: u64,
 }
 
@@ -153,12 +153,17 @@ impl<R: Read> Source for StoredSketch<'_, R> {
     }
 
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error> {
-        self.room_bytes = self.room_bytes.checked_sub(byte_count as u64).ok_or(Error::NoRoom)?;
+        self.take_room(byte_count)?;
         let mut cells = Cells::zeroed(0);
         self.fields
             .visit_next_text(byte_count as u64, |piece| cells.append(piece, byte_count))
             .ok_or(Error::Invalid)?;
         Ok(cells)
+    }
+
+    fn take_room(&mut self, bytes: usize) -> Result<(), Error> {
+        self.room_bytes = self.room_bytes.checked_sub(bytes as u64).ok_or(Error::NoRoom)?;
+        Ok(())
     }
 }
 

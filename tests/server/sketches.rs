@@ -94,13 +94,21 @@ fn the_dump_of_a_sparse_filter_is_short() {
 fn a_restored_sketch_must_fit_into_the_memory() {
     let server = Server::start();
     let mut client = server.client();
-    check(&mut client, "CMS.INITBYDIM large 4000000 5");
-    let payload = client.command(&["DUMP", "large"]);
-    check(&mut client, "FLUSHALL SYNC\nSET other 1\nCONFIG SET maxmemory 70mb maxmemory-policy allkeys-lru");
-    let restore = [&b"RESTORE"[..], b"large", b"0", payload.bytes()];
-    assert!(matches!(client.command(&restore), Reply::Error(text) if text.starts_with(b"OOM the filter")));
-    check(&mut client, "DBSIZE => :1\nCONFIG SET maxmemory 1gb");
-    assert_eq!(client.command(&restore), Reply::ok());
+    for create in ["CMS.INITBYDIM large 1300000 5", "TOPK.RESERVE large 1000000"] {
+        check(&mut client, &format!("FLUSHALL\n{create} => +OK"));
+        let payload = client.command(&["DUMP", "large"]);
+        check(&mut client, "DEL large\nCONFIG SET maxmemory 24mb maxmemory-policy allkeys-lru => +OK");
+        // The first fields are enough for the refusal. With the version 12, the checksum may be 0.
+        let start = [&payload.bytes()[..40], &[12], &[0; 9]].concat();
+        let mut restore = [&b"RESTORE"[..], b"large", b"0", &start];
+        assert!(
+            matches!(client.command(&restore), Reply::Error(text) if text.starts_with(b"OOM the filter")),
+            "{create}"
+        );
+        check(&mut client, "EXISTS large => :0\nCONFIG SET maxmemory 1gb");
+        restore[3] = payload.bytes();
+        assert_eq!(client.command(&restore), Reply::ok());
+    }
 }
 
 #[test]

@@ -34,6 +34,11 @@ pub trait Source {
     /// Also fails if the field has another length.
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error>;
 
+    /// Announces a large allocation beside the cells. A source with a limit for the memory can refuse it.
+    fn take_room(&mut self, _bytes: usize) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Returns the program for which the fields were written.
     fn form(&self) -> Reader {
         Reader::Redis

@@ -56,6 +56,10 @@ impl TopKSettings {
         Ok([self.width.into(), self.depth.into(), BUCKET_BYTES as u64])
     }
 
+    fn heap_bytes(self) -> usize {
+        self.k as usize * (size_of::<Entry>() + size_of::<u32>())
+    }
+
     #[inline(always)]
     fn places(self, item: &[u8]) -> impl Iterator<Item = usize> {
         (0..self.depth)
@@ -83,7 +87,7 @@ fn bytes_of(item: &Option<Arc<[u8]>>) -> usize {
 
 impl TopK {
     pub fn new(settings: TopKSettings, room: Room<'_>) -> Result<TopK, Error> {
-        let heap_bytes = settings.k as usize * (size_of::<Entry>() + size_of::<u32>());
+        let heap_bytes = settings.heap_bytes();
         let buckets = Cells::zeroed(reserve(heap_bytes, &settings.check()?, &|bytes| room(bytes + heap_bytes))?);
         let (heap, fingerprints) = (vec![Entry::default(); settings.k as usize], vec![0; settings.k as usize]);
         Ok(TopK { settings, buckets, heap, fingerprints, item_bytes: 0, generator: 0 })
@@ -217,6 +221,7 @@ impl Sketch for TopK {
     fn read(source: &mut impl Source) -> Result<TopK, Error> {
         let (k, width, depth) = (source.small()?, source.small()?, source.small()?);
         let settings = TopKSettings { k, width, depth, decay: source.double()? };
+        source.take_room(settings.heap_bytes())?;
         let (buckets, stored) = (read_cells(source, &settings.check()?)?, source.text()?);
         check(stored.len() == k as usize * STORED_ENTRY_BYTES)?;
         let generator = u64::from_le_bytes(stored.as_chunks().0[1]);

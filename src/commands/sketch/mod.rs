@@ -77,7 +77,7 @@ fn room<'a>(cx: &Cx<'a>) -> impl Fn(usize) -> bool + use<'a> {
     }
 }
 
-/// Returns the limit for the cells of a sketch that RESTORE loads, in bytes.
+/// Returns the limit for the memory of a sketch that RESTORE loads, in bytes.
 pub(super) fn restored_bytes_max(cx: &Cx<'_>) -> Option<u64> {
     room_bytes(cx.engine(), cx.config()).filter(|_| !is_final(cx)).map(|room| room.max(CHECKED_BYTES_MIN as u64))
 }

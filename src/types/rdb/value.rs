@@ -80,7 +80,7 @@ pub struct ValueBuffer {
     /// Dialect of the file or payload.
     pub(crate) dialect: RdbDialect,
     pub(crate) active_times: ActiveTimes,
-    /// Limit for the cells of a sketch, in bytes.
+    /// Limit for the memory of a sketch, in bytes.
     pub(crate) sketch_bytes_max: Option<u64>,
 }
 

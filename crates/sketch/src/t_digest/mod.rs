@@ -20,7 +20,7 @@ use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
 
 /// A double is exact for integers up to this one.
 const WEIGHT_MAX: f64 = (1_u64 << 53) as f64;
-/// Limit for the total weight of a loaded digest, because Redis counts further. From `WEIGHT_MAX` on, it refuses values.
+/// Limit for the total weight of a loaded digest, because Redis counts further. Such a digest takes no new values.
 const STORED_WEIGHT_MAX: f64 = u64::MAX as f64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
