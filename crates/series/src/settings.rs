@@ -8,9 +8,9 @@ use crate::{Error, Labels, Sample, TIMESTAMP_MAX, check};
 pub struct Settings {
     /// Limit for the age of a sample, measured from the newest sample. 0 means no limit.
     pub retention_ms: u64,
-    /// A multiple of 8 within [`Self::CHUNK_BYTES`]. It affects only the RDB form.
+    /// A multiple of 8 within [`Self::CHUNK_BYTES`]. It affects the RDB form and the number of expired samples.
     pub chunk_bytes: u32,
-    /// It affects only the RDB form. Samples in memory are always compressed.
+    /// It has the same effects. Samples in memory are always compressed.
     pub encoding: Encoding,
     /// `None` means that the policy of the server applies.
     pub duplicate_policy: Option<DuplicatePolicy>,

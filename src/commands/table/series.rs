@@ -28,9 +28,19 @@ const TO: ArgSpec = string("to");
 const TIMESTAMP: ArgSpec = string("timestamp");
 const VALUE: ArgSpec = double("value");
 const RETENTION: ArgSpec = integer("milliseconds").token("RETENTION").optional();
-const ENCODING: ArgSpec = string("encoding").token("ENCODING").optional();
+const ENCODING: ArgSpec = one_of("encoding", &[word("compressed", "COMPRESSED"), word("uncompressed", "UNCOMPRESSED")])
+    .token("ENCODING")
+    .optional();
 const CHUNK_SIZE: ArgSpec = integer("bytes").token("CHUNK_SIZE").optional();
-const POLICY: ArgSpec = string("policy").token("DUPLICATE_POLICY").optional();
+const POLICIES: &[ArgSpec] = &[
+    word("block", "BLOCK"),
+    word("first", "FIRST"),
+    word("last", "LAST"),
+    word("min", "MIN"),
+    word("max", "MAX"),
+    word("sum", "SUM"),
+];
+const POLICY: ArgSpec = one_of("policy", POLICIES).token("DUPLICATE_POLICY").optional();
 const IGNORE: ArgSpec = block("ignore", &[integer("milliseconds"), double("difference")]).token("IGNORE").optional();
 const LABELS: ArgSpec = block("labels", &[string("label"), string("value")]).token("LABELS").multiple().optional();
 const INCREMENT: &[ArgSpec] = &[
@@ -55,7 +65,9 @@ const AGGREGATION: ArgSpec = block(
         string("alignment").token("ALIGN").optional(),
         string("aggregators").token("AGGREGATION"),
         integer("duration"),
-        string("position").token("BUCKETTIMESTAMP").optional(),
+        one_of("position", &[word("start", "START"), word("mid", "MID"), word("end", "END")])
+            .token("BUCKETTIMESTAMP")
+            .optional(),
         word("empty", "EMPTY").optional(),
     ],
 )
@@ -101,7 +113,7 @@ pub static ROWS: &[CommandSpec] = &[
             ENCODING,
             CHUNK_SIZE,
             POLICY,
-            string("override").token("ON_DUPLICATE").optional(),
+            one_of("override", POLICIES).token("ON_DUPLICATE").optional(),
             IGNORE,
             LABELS,
         ]),

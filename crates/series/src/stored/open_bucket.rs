@@ -90,7 +90,7 @@ fn judge(rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings)
 
 /// Returns whether the stored count is right.
 ///
-/// Redis has counted all samples within the retention, also those that it should skip. Any of these makes it wrong.
+/// Redis has counted all samples within the retention. The count is wrong if the rule should have skipped one of them.
 /// No usable sample was appended later, because that sets the flag. So a right count ends at the last usable sample.
 fn judge_count(count: f64, rule: &Rule, open: &Range<u64>, samples: &Samples, settings: &Settings) -> Verdict {
     let mut finder = Finder::new(samples);
