@@ -56,7 +56,11 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "repl-backlog-disk-size",
         "replica-acks",
         "replica-acks-timeout",
-        "search-default-dialect", // from RediSearch, like the next three
+        "search-bm25std-tanh-factor", // from RediSearch, like the next seven
+        "search-cursor-max-idle",
+        "search-default-dialect",
+        "search-default-scorer",
+        "search-index-cursor-limit",
         "search-max-search-results",
         "search-on-timeout",
         "search-timeout",
