@@ -69,7 +69,9 @@ def check_case(random, redis, cairn, family):
     for source, target in ((redis, cairn), (cairn, redis)):
         assert (reply := copy(source, target, "k")) == b"+OK\r\n", (reply, commands)
         found = target.raw(*query.split())
-        assert is_same(found, expected), (commands, found, expected)
+        # Only the last digits of a quantile may differ.
+        is_equal = is_same(found, expected) if query.startswith("TDIGEST.QUANTILE") else found == expected
+        assert is_equal, (commands, found, expected)
 
 
 def main():

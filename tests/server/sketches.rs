@@ -63,6 +63,8 @@ fn a_sketch_that_is_too_large_is_refused() {
         CONFIG SET maxmemory-policy allkeys-lru      => +OK
         CMS.INITBYDIM a 10000000 5                   => contains "OOM"
         CMS.INITBYDIM a 100000 5                     => +OK
+        CONFIG SET maxmemory 24mb                    => +OK
+        TOPK.RESERVE b 1000000                       => contains "OOM"
     "#;
     check(&mut Server::start().client(), conversation);
 }
@@ -98,7 +100,7 @@ fn a_restored_sketch_must_fit_into_the_memory() {
         check(&mut client, &format!("FLUSHALL\n{create} => +OK"));
         let payload = client.command(&["DUMP", "large"]);
         check(&mut client, "DEL large\nCONFIG SET maxmemory 24mb maxmemory-policy allkeys-lru => +OK");
-        // The first fields are enough for the refusal. With the version 12, the checksum may be 0.
+        // The server refuses after the first fields. The footer has RDB version 12, which allows the checksum 0.
         let start = [&payload.bytes()[..40], &[12], &[0; 9]].concat();
         let mut restore = [&b"RESTORE"[..], b"large", b"0", &start];
         assert!(
