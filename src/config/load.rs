@@ -168,7 +168,7 @@ pub(super) struct ConfigLoader {
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
-    /// Names of the directives of modules that Cairn does not have.
+    /// Names of the module directives that are not in the table of directives.
     unknown_directives: Vec<String>,
 }
 

@@ -129,7 +129,7 @@ pub fn rewrite_content(
     } else {
         draft.write_values(config);
         if config.loadmodule.iter().any(|line| line.len() > 1) {
-            // These arguments can set directives.
+            // The arguments of a `loadmodule` line can set directives, and so override earlier lines.
             let loaded = ConfigLoader::read_as(file, &draft.content()).map_err(RewriteError::CannotLoad)?;
             draft.override_values(&loaded.config, config);
         }

@@ -624,7 +624,7 @@ section "Filters" {
     bf_error_rate: String = "0.01".into(), "bf-error-rate", Text(TextFormat::Share), [MUTABLE], Supported;
     /// Number of items after which a new Bloom filter grows, if the command gives no capacity.
     bf_initial_size: u64 = 100, "bf-initial-size", Integer(1, 1 << 30), [MUTABLE], Supported;
-    /// Factor by which a new Bloom filter grows. 0 acts like NONSCALING in each command: a full filter refuses new items.
+    /// Factor by which a new Bloom filter grows. With 0, a full filter refuses new items, even with EXPANSION.
     bf_expansion_factor: u64 = 2, "bf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
     /// Capacity of a new cuckoo filter, if the command gives none.
     cf_initial_size: u64 = 1024, "cf-initial-size", Integer(2, 1 << 30), [MUTABLE], Supported;
@@ -653,10 +653,12 @@ section "Time series" {
     /// `aggregator:duration:retention[:alignment]`. The units are m (milliseconds), s, M (minutes), h and d.
     ts_compaction_policy: String = String::new(), "ts-compaction-policy", Text(TextFormat::CompactionPolicy), [MUTABLE],
         Supported;
-    /// The ENCODING of the destinations of these rules. It affects RDB files, DUMP and the number of expired samples.
+    /// The ENCODING of the destinations that ts-compaction-policy creates.
+    /// It affects RDB files, DUMP, and how many expired samples a series keeps.
     ts_encoding: SeriesEncoding = SeriesEncoding::Compressed, "ts-encoding", Enum(SeriesEncoding::NAMES), [MUTABLE],
         Supported;
-    /// The CHUNK_SIZE of a time series that is created without this option. It affects the same things as ts-encoding.
+    /// The CHUNK_SIZE of a time series that is created without this option.
+    /// It affects RDB files, DUMP, and how many expired samples a series keeps.
     ts_chunk_size_bytes: u64 = 4096, "ts-chunk-size-bytes", Integer(48, 1 << 20), [MUTABLE], Supported;
     /// Threads for the queries of a cluster.
     ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],

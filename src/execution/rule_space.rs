@@ -1,7 +1,7 @@
 //! Reserves log space for the rules of time series before a transaction runs.
 //!
 //! A rule writes a key that the command does not name, so the size of the queue does not include this effect. Without
-//! the reservation, a full disk could refuse only the later samples of a transaction.
+//! the reservation, a transaction on a full disk could store its first samples and refuse the others.
 
 use super::context::{CommandResult, Cx};
 use super::effects::log_stopped_error;
@@ -38,7 +38,7 @@ pub(super) fn reserve_for_rules(cx: &mut Cx<'_>, transaction: &Transaction) -> C
 }
 
 fn bytes_of_key(cx: &mut Cx<'_>, key: &[u8]) -> usize {
-    // With all slots, a slot is locked only at its first use.
+    // If the transaction needs all slots, it locks each slot at its first use. This call is such a use.
     cx.keyspace.slots.slot(SlotId::of_key(key));
     let entry = cx.keyspace.found_entry(key).filter(|entry| entry.has_type(ValueType::TimeSeries));
     entry.map_or(0, |entry| rule_log_bytes(series_of(entry)))

@@ -23,8 +23,8 @@ pub fn unwatch_all(cx: &mut Cx<'_>) {
 }
 
 pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
-    let queue_bytes = transaction_log_bytes(cx.session, transaction);
-    cx.keyspace.pending_effects.set_reserved_bytes(queue_bytes);
+    let request_log_bytes = transaction_log_bytes(cx.session, transaction);
+    cx.keyspace.pending_effects.set_reserved_bytes(request_log_bytes);
     let changed = watched_key_changed(cx);
     unwatch_all(cx);
     if transaction.has_error {
@@ -35,7 +35,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         return Ok(());
     }
     reserve_for_rules(cx, transaction).map_err(|reason| ReplyError::discarded_transaction(&reason))?;
-    run_queue(cx, transaction, queue_bytes);
+    run_queue(cx, transaction, request_log_bytes);
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
     }
@@ -80,8 +80,8 @@ fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
 
-/// `queue_bytes` is the log space that is reserved for the requests.
-fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, queue_bytes: usize) {
+/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects.
+fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usize) {
     let (exec, changes_before) = (cx.command, cx.keyspace.changes);
     cx.in_exec = true;
     cx.reply.array(transaction.queue.len());
@@ -103,7 +103,7 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, queue_bytes: usize) {
         let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
         let reply_start = output_len(cx);
         let failed = run_handler(cx, &args);
-        cx.keyspace.pending_effects.release_unused_additions(queue_bytes);
+        cx.keyspace.pending_effects.release_unused_additions(request_log_bytes);
         if cx.engine().is_replica() != was_replica {
             adopt_role(cx);
         }

@@ -10,7 +10,7 @@ pub struct Settings {
     pub retention_ms: u64,
     /// A multiple of 8 within [`Self::CHUNK_BYTES`]. It affects the RDB form and the number of expired samples.
     pub chunk_bytes: u32,
-    /// It has the same effects. Samples in memory are always compressed.
+    /// It affects the RDB form and the number of expired samples. Samples in memory are always compressed.
     pub encoding: Encoding,
     /// `None` means that the policy of the server applies.
     pub duplicate_policy: Option<DuplicatePolicy>,

@@ -34,7 +34,7 @@ pub trait Source {
     /// Also fails if the field has another length.
     fn cells(&mut self, byte_count: usize) -> Result<Cells, Error>;
 
-    /// Announces a large allocation beside the cells. A source with a limit for the memory can refuse it.
+    /// Counts memory that the sketch will allocate. Fails if this exceeds the limit of the source.
     fn take_room(&mut self, _bytes: usize) -> Result<(), Error> {
         Ok(())
     }

@@ -121,7 +121,7 @@ fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     Ok(())
 }
 
-/// Returns true if the slot of a key moves with MIGRATE, from or to this shard.
+/// Returns true if this shard exports or imports the slot of `key` with MIGRATE.
 pub fn moves_key_by_key(engine: &Engine, key: &[u8]) -> bool {
     engine.layout().is_some_and(|layout| layout.moves_key_by_key(SlotId::of_key(key)))
 }

@@ -50,7 +50,7 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         parse_in(text, 0..=GROWTH_MAX, ["ERR bad expansion", "ERR expansion must be in the range [0, 32768]"])
     };
     let growth = options.iter().position(|option| is_word(option, "EXPANSION")).map(parse_growth).transpose()?;
-    // As in Redis, the directive can act like NONSCALING. A replay must not depend on it.
+    // As in Redis, `bf-expansion-factor 0` implies NONSCALING. A replay must not depend on this directive.
     let is_fixed_by_default = cx.config().bf_expansion_factor == 0 && !is_final(cx);
     let growth = match (growth, is_fixed_by_default || options.iter().any(|option| is_word(option, "NONSCALING"))) {
         (Some(1..), true) => return Err(ReplyError::new("Nonscaling filters cannot expand")),

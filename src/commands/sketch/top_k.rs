@@ -10,7 +10,7 @@ use crate::resp::ReplyError;
 const MISSING: ReplyError = ReplyError::new("TopK: key does not exist");
 /// The time of an addition grows with its increment.
 const INCREMENT_MAX: u64 = 100_000;
-/// Limit for the length of a list that a client can ask for. A snapshot copies the whole list under the lock.
+/// Highest k that a client may choose. A snapshot copies all k items while it holds the lock of the slot.
 const CLIENT_K_MAX: u32 = 1_000_000;
 
 /// TOPK.RESERVE key k [width depth decay]

@@ -110,7 +110,7 @@ impl<'a> PendingEffects<'a> {
         self.reserve_log_space(bytes).map(|()| self.rule_bytes += bytes)
     }
 
-    /// Takes up to `bytes` from the space for rules. Returns the rest, which the caller must reserve.
+    /// Uses up to `bytes` of the log space that is reserved for rules. Returns how many bytes are still missing.
     pub fn take_rule_space(&mut self, bytes: usize) -> usize {
         let taken = bytes.min(self.rule_bytes);
         self.rule_bytes -= taken;
@@ -123,10 +123,10 @@ impl<'a> PendingEffects<'a> {
         (self.reserved_bytes, self.rule_bytes) = (self.log_bytes(), 0);
     }
 
-    /// Like [`PendingEffects::release_unused_reserve`], between two commands of a transaction. Keeps the space for
-    /// rules, and the `queue_bytes` that EXEC has reserved for the requests.
-    pub fn release_unused_additions(&mut self, queue_bytes: usize) {
-        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + self.rule_bytes + queue_bytes);
+    /// Releases the log space that the finished commands of a transaction have reserved but not used. Keeps the space
+    /// for rules, and the `request_log_bytes` that EXEC has reserved for the queued requests.
+    pub fn release_unused_additions(&mut self, request_log_bytes: usize) {
+        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + self.rule_bytes + request_log_bytes);
     }
 
     fn log_bytes(&self) -> usize {

@@ -20,7 +20,7 @@ use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
 
 /// A double is exact for integers up to this one.
 const WEIGHT_MAX: f64 = (1_u64 << 53) as f64;
-/// Limit for the total weight of a loaded digest, because Redis counts further. Such a digest takes no new values.
+/// Limit for the total weight of a loaded digest, which Redis lets grow beyond `WEIGHT_MAX`.
 const STORED_WEIGHT_MAX: f64 = u64::MAX as f64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -141,7 +141,7 @@ impl TDigest {
         }
     }
 
-    /// Also runs if no centroid waits, because a loaded digest can be full of merged ones.
+    /// Merges even if no centroid waits, because merged centroids can fill a loaded digest.
     fn merge_all(&mut self) {
         let total = self.total_weight();
         merge_centroids(&mut self.centroids, total, self.compression);
@@ -202,7 +202,7 @@ fn merge_centroids(centroids: &mut Vec<Centroid>, total: f64, compression: u32) 
     }
 }
 
-/// Joins sorted centroids as far as their place allows. A lower `scale` allows higher weights.
+/// Joins sorted centroids up to the weight that their quantile allows. A lower `scale` allows higher weights.
 fn join_neighbors(centroids: &mut Vec<Centroid>, total: f64, scale: f64) {
     let mut weight_before = 0.0;
     centroids.dedup_by(|next, last| {
