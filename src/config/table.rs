@@ -653,12 +653,10 @@ section "Time series" {
     /// `aggregator:duration:retention[:alignment]`. The units are m (milliseconds), s, M (minutes), h and d.
     ts_compaction_policy: String = String::new(), "ts-compaction-policy", Text(TextFormat::CompactionPolicy), [MUTABLE],
         Supported;
-    /// The ENCODING of the destinations that ts-compaction-policy creates.
-    /// It affects RDB files, DUMP, and how many expired samples a series keeps.
+    /// The ENCODING of series that ts-compaction-policy creates. It affects RDB data and the number of expired samples.
     ts_encoding: SeriesEncoding = SeriesEncoding::Compressed, "ts-encoding", Enum(SeriesEncoding::NAMES), [MUTABLE],
         Supported;
-    /// The CHUNK_SIZE of a time series that is created without this option.
-    /// It affects RDB files, DUMP, and how many expired samples a series keeps.
+    /// The default CHUNK_SIZE of a new time series. It affects RDB data and the number of expired samples.
     ts_chunk_size_bytes: u64 = 4096, "ts-chunk-size-bytes", Integer(48, 1 << 20), [MUTABLE], Supported;
     /// Threads for the queries of a cluster.
     ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],
