@@ -34,7 +34,6 @@ pub mod replay;
 pub mod replication;
 mod request;
 pub mod required_slots;
-mod rule_space;
 pub mod scripts;
 pub(crate) mod shared_replies;
 pub mod slot_filter;
@@ -43,6 +42,7 @@ pub mod spec;
 pub mod statistics;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
+mod transaction_space;
 pub mod transactions;
 mod unlocked;
 

@@ -1,7 +1,9 @@
 //! Reads the commands that a transaction has queued.
 
 use super::registry::{self, Command, CommandId};
+use crate::base::number::parse_i64;
 use crate::engine::clients::session::{QueuedCommand, Session};
+use crate::store::DbIndex;
 
 /// Returns the command and the arguments of a queued request.
 pub(super) fn request_of(queued: &QueuedCommand) -> (&'static Command, Vec<&[u8]>) {
@@ -20,6 +22,11 @@ pub(super) fn requests(session: &Session) -> impl Iterator<Item = (&'static Comm
 /// Like [`requests`], but without the arguments, so it allocates nothing.
 pub(super) fn commands(session: &Session) -> impl Iterator<Item = &'static Command> {
     entries(session).map(command_of)
+}
+
+/// Returns the database after a SELECT with this argument, or `None` if the command will fail.
+pub(super) fn selected_database(argument: &[u8], database_count: DbIndex) -> Option<DbIndex> {
+    parse_i64(argument).and_then(|number| DbIndex::try_from(number).ok()).filter(|db| *db < database_count)
 }
 
 fn entries(session: &Session) -> impl Iterator<Item = &QueuedCommand> {

@@ -112,11 +112,10 @@ impl<'a> RoutedKeys<'a> {
 
     /// Finds out which databases the command uses and selects.
     fn add_databases(&mut self, command: &Command, args: &[&[u8]]) {
-        let number = |text: &[u8]| parse_i64(text).and_then(|number| DbIndex::try_from(number).ok());
-        let is_other = |text: &[u8]| number(text) != Some(self.db);
+        let is_other = |text: &[u8]| queue::selected_database(text, self.database_count) != Some(self.db);
         match (command.full_name.as_str(), args) {
             ("select", [_, db]) => {
-                self.db = number(db).filter(|db| *db < self.database_count).unwrap_or(self.db);
+                self.db = queue::selected_database(db, self.database_count).unwrap_or(self.db);
             }
             ("move", [_, _, db]) => self.crosses_databases |= is_other(db),
             ("copy", [_, _, _, options @ ..]) => {

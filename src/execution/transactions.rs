@@ -7,9 +7,9 @@ use super::context::{CommandResult, Cx};
 use super::effects;
 use super::queue;
 use super::replication::copy_check;
-use super::rule_space::reserve_for_rules;
 use super::spec::{ADMIN, WRITE};
 use super::statistics::{self, Traffic};
+use super::transaction_space::prepare_log_space;
 use crate::base::clock;
 use crate::engine::OnExpired;
 use crate::engine::clients::session::Transaction;
@@ -34,7 +34,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.reply.null_array();
         return Ok(());
     }
-    reserve_for_rules(cx, transaction).map_err(|reason| ReplyError::discarded_transaction(&reason))?;
+    prepare_log_space(cx, transaction).map_err(|reason| ReplyError::discarded_transaction(&reason))?;
     run_queue(cx, transaction, request_log_bytes);
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
@@ -76,6 +76,12 @@ fn adopt_role(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.ensure_propagator(propagator);
 }
 
+/// If the log has refused the first write of a transaction, refuses the others too. So the transaction changes nothing.
+fn check_first_write(cx: &Cx<'_>) -> CommandResult {
+    let is_refused = cx.keyspace.pending_effects.has_refused_first_write() && cx.command.has(WRITE);
+    if is_refused && !cx.session.must_obey() { Err(effects::log_stopped_error(cx)) } else { Ok(()) }
+}
+
 fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
@@ -89,8 +95,8 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
         let (command, args) = queue::request_of(queued);
         cx.command = command;
         cx.keyspace.effect = Effect::default();
-        let admission = Admission { worker: cx.worker };
-        if let Err(error) = admission.admit(Caller::Exec, cx.session, cx.command, &args) {
+        let admitted = Admission { worker: cx.worker }.admit(Caller::Exec, cx.session, cx.command, &args);
+        if let Err(error) = admitted.and_then(|()| check_first_write(cx)) {
             cx.engine().statistics.count_error(error.code());
             cx.reply.error(&error);
             copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);

@@ -520,6 +520,40 @@ fn a_full_disk_splits_no_transaction_of_samples_with_rules() {
     wait_until("writes work", || !client.run("TS.ADD raw * 1").is_error());
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
+    let Some(disk) = small_disk("a_full_disk_splits_no_copy", 256 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    for number in 0..200 {
+        client.command(&["ZADD", "{a}large", "1", &format!("{number}{}", "m".repeat(100_000))]);
+    }
+    client.run("BGREWRITEAOF");
+    wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    // Checkpoints need about 35 MB of this space, and a copy needs 40 MB.
+    disk.fill_up_to(55 << 20);
+    for lines in [
+        &["INCR count", "COPY {a}large copy", "DEL {a}large"][..],
+        &["INCR count", "RENAME {a}large {a}other", "RENAME {a}other moved"],
+        &["INCR count", "ZUNIONSTORE union 2 missing {a}large", "DEL {a}large"],
+        &["EVAL \"return redis.call('COPY', KEYS[1], KEYS[2])\" 2 {a}large copy", "INCR count", "DEL {a}large"],
+    ] {
+        wait_until("writes work", || !client.run("SET other 1").is_error());
+        client.run("MULTI");
+        lines.iter().for_each(|line| _ = client.run(line));
+        let reply = client.run("EXEC");
+        assert!(reply.is_error() || reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
+        check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");
+    }
+    // A copy within a slot needs no space.
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+    check(&mut client, "MULTI\nINCR count\nRENAME {a}large {a}other\nEXEC => [:1, +OK]");
+    disk.empty();
+    check(&mut client, "MULTI\nINCR count\nRENAME {a}other moved\nEXEC => [:2, +OK]");
+}
+
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page
 /// that was written to the disk: they write it to a new place the next time.
 fn punch_holes(log: &Path) {

@@ -24,7 +24,8 @@ const fn shrink(name: &'static str, arity: i16, categories: Categories, handler:
 }
 
 const fn merge(name: &'static str, arity: i16, categories: Categories, handler: Handler) -> CommandSpec {
-    write(name, arity, categories, handler).keys(MERGES)
+    let spec = write(name, arity, categories, handler).keys(MERGES);
+    CommandSpec { flags: spec.flags | STORES_RESULT, ..spec }
 }
 
 const KEY: ArgSpec = key("key", 0);

@@ -19,6 +19,8 @@ pub struct PendingEffects<'a> {
     reserved_bytes: usize,
     /// The part of `reserved_bytes` that is left for the rules of time series in this transaction.
     rule_bytes: usize,
+    /// Set if a reservation has failed while no effect was pending. Then all later reservations fail too.
+    first_refusal: Option<JournalError>,
     /// True if a script has switched off replication with `redis.set_repl`.
     pub skips_replicas: bool,
     /// Allocated when the first effect is collected, because most commands do not collect effects.
@@ -36,7 +38,14 @@ struct CollectedEffects {
 impl<'a> PendingEffects<'a> {
     #[inline(always)]
     pub(super) fn new(propagator: Option<Propagator<'a>>) -> PendingEffects<'a> {
-        PendingEffects { propagator, reserved_bytes: 0, rule_bytes: 0, skips_replicas: false, collected: None }
+        PendingEffects {
+            propagator,
+            reserved_bytes: 0,
+            rule_bytes: 0,
+            first_refusal: None,
+            skips_replicas: false,
+            collected: None,
+        }
     }
 
     pub fn propagator(&self) -> Option<Propagator<'a>> {
@@ -96,13 +105,30 @@ impl<'a> PendingEffects<'a> {
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
         let Some(propagator) = self.propagator else { return Ok(()) };
         let needed = self.reserved_bytes + bytes;
-        if self.is_empty() {
-            propagator.reserve(needed)?
+        if let Some(refusal) = self.first_refusal {
+            return Err(refusal);
+        } else if self.is_empty() {
+            propagator.reserve(needed).inspect_err(|refusal| self.first_refusal = Some(*refusal))?
         } else {
             propagator.reserve_for_rest(needed)?
         }
         self.reserved_bytes = needed;
         Ok(())
+    }
+
+    /// Returns true if a reservation has failed before the first change of this transaction or script.
+    pub fn has_refused_first_write(&self) -> bool {
+        self.first_refusal.is_some()
+    }
+
+    /// Returns true if the disk has `bytes` of additional log space now. Allocates nothing.
+    pub fn has_log_space(&self, bytes: usize) -> bool {
+        self.propagator.is_none_or(|propagator| propagator.has_space(self.reserved_bytes + bytes))
+    }
+
+    /// Allocates `bytes` of additional log space, which later commands of this transaction can reserve.
+    pub fn allocate_log_space(&self, bytes: usize) -> Result<(), JournalError> {
+        self.propagator.map_or(Ok(()), |propagator| propagator.reserve(self.reserved_bytes + bytes))
     }
 
     /// Reserves log space for the rules that the samples of a transaction will run.
@@ -146,7 +172,7 @@ impl<'a> PendingEffects<'a> {
 
     /// Prepares for a command of another client, which reserves its log space itself.
     pub(super) fn switch_client(&mut self) {
-        (self.reserved_bytes, self.rule_bytes) = (0, 0);
+        (self.reserved_bytes, self.rule_bytes, self.first_refusal) = (0, 0, None);
         if let Some(propagator) = &mut self.propagator {
             propagator.may_write = true;
         }

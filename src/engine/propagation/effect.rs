@@ -49,6 +49,10 @@ pub trait EffectSink: Send + Sync {
     /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
     /// disk, while preallocated space is left.
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
+    /// Returns true if the disk has space for effects of this size now. A log without files always has.
+    fn has_space(&self, _lane: usize, _bytes: usize) -> bool {
+        true
+    }
     /// Overwrites the start of a small file in the directory of the log. The new content must survive if the process is
     /// killed. If the write fails, returns false, and the log continues. Logs without files do nothing.
     fn write_file(&self, _name: &str, _bytes: &[u8]) -> bool {
@@ -193,6 +197,10 @@ impl EffectSink for Journal {
 
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         Journal::reserve_for_rest(self, lane, bytes)
+    }
+
+    fn has_space(&self, lane: usize, bytes: usize) -> bool {
+        Journal::has_space(self, lane, bytes)
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> bool {

@@ -193,6 +193,11 @@ impl<'a> Propagator<'a> {
         self.sink.map_or(Ok(()), |sink| sink.reserve(self.lane, bytes))
     }
 
+    /// See [`EffectSink::has_space`].
+    pub fn has_space(&self, bytes: usize) -> bool {
+        self.sink.is_none_or(|sink| sink.has_space(self.lane, bytes))
+    }
+
     /// Like [`Propagator::reserve`], for a transaction or script that has changed keys already.
     pub fn reserve_for_rest(&self, bytes: usize) -> Result<(), JournalError> {
         self.sink.map_or(Ok(()), |sink| sink.reserve_for_rest(self.lane, bytes))

@@ -272,6 +272,10 @@ impl EffectSink for RecordingSink {
         self.journal.reserve(lane, bytes)
     }
 
+    fn has_space(&self, lane: usize, bytes: usize) -> bool {
+        self.journal.has_space(lane, bytes)
+    }
+
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         self.journal.reserve_for_rest(lane, bytes)
     }
