@@ -90,9 +90,13 @@ fuzz_target!(|input: &[u8]| {
         let options = QueryOptions { dialect, parameters: &[[b"p", first]], ..QueryOptions::default() };
         let Ok(mut query) = Query::parse(text, &definition, &options) else { continue };
         let summary = Some(Summary { fragment_count: 2, context_words: values.len(), separator: b"|" });
-        let _ =
-            Marker::new(&query, definition.language)
-                .mark(&definition.fields[0], input, [b"<", b">"], summary, &|| false);
+        let _ = Marker::new(&query, definition.language, Default::default()).mark(
+            &definition.fields[0],
+            input,
+            [b"<", b">"],
+            summary,
+            &|| false,
+        );
         assert!(!query.explain(&definition).concat().contains(char::is_control));
         let scorer = Some([Scorer::Bm25, Scorer::TfIdf, Scorer::DisMax][input.len() % 3]);
         let options = SearchOptions { order, count: 3, scorer, filter: None, must_stop: &|| false };

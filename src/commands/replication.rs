@@ -9,6 +9,7 @@ use super::arguments::ArgumentReader;
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
+use crate::config::write_defaults;
 use crate::engine::clients::session::{AckSocketStep, BlockedOn};
 use crate::engine::replication::Replica;
 use crate::execution::admission::LOADING_DATA_SET;
@@ -17,7 +18,9 @@ use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_E
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
-use crate::replication::replica_options::{JSON_CAPABILITY, JSON_RESULTS_OPTION, parse_unsigned};
+use crate::replication::replica_options::{
+    JSON_CAPABILITY, JSON_RESULTS_OPTION, WRITE_DEFAULTS_OPTION, parse_unsigned,
+};
 use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
 use crate::replication::takeover::{Obstacle, Takeover};
 use crate::resp::ReplyError;
@@ -104,6 +107,10 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 cx.reply.raw(format!("+{history}\r\n").as_bytes());
                 return Ok(());
             }
+            option if option == WRITE_DEFAULTS_OPTION.as_bytes() => {
+                reply_write_defaults(cx);
+                return Ok(());
+            }
             option @ (OFFER_OPTION | SWITCH_OPTION) => return change_ack_socket(cx, option, value),
             option @ b"rdb-at" => {
                 check_moment(cx, parse_unsigned(value)?)?;
@@ -121,6 +128,15 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         None => cx.reply.ok(),
     }
     Ok(())
+}
+
+fn reply_write_defaults(cx: &mut Cx<'_>) {
+    let config = cx.engine().write_defaults_of_primary().unwrap_or_else(|| cx.config().clone());
+    cx.reply.map(write_defaults::directives().count());
+    for directive in write_defaults::directives() {
+        cx.reply.bulk_text(directive.name);
+        cx.reply.bulk(&directive.value(&config));
+    }
 }
 
 /// REPLCONF ack-socket node-id, REPLCONF use-ack-socket 1. The connection does the work.

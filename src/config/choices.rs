@@ -67,7 +67,9 @@ choices! {
     /// The kind of server that has logged the JSON writes of an append-only file.
     JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
     /// What a query does after its timeout.
-    OnTimeout { Fail = "fail", Return = "return" }
+    OnTimeout { Fail = "fail", Return = "return" | "return-strict" }
+    /// What a query does while memory is full.
+    OnFullMemory { Return = "return", Fail = "fail", Ignore = "ignore" }
     /// The method that gives scores to the hits of a query.
     ScorerName {
         Bm25 = "BM25STD", Normalized = "BM25STD.NORM", Tangent = "BM25STD.TANH", Document = "DOCSCORE",

@@ -99,6 +99,8 @@ pub const REAPPLY: u16 = 1 << 6;
 pub const EMPTY_IS_UNSET: u16 = 1 << 7;
 /// The directive works only in configuration files, not with CONFIG GET and SET.
 pub const FILE_ONLY: u16 = 1 << 8;
+/// The value decides what a write stores, and Redis does not replicate it. See `write_defaults.rs`.
+pub const WRITE_DEFAULT: u16 = 1 << 9;
 
 impl Directive {
     pub fn has_flag(&self, flag: u16) -> bool {

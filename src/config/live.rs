@@ -243,7 +243,7 @@ fn find_settable(
     Ok(directives)
 }
 
-fn assign_value(
+pub(super) fn assign_value(
     directive: &'static Directive,
     config: &mut Config,
     value: &[u8],

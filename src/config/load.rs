@@ -417,14 +417,14 @@ mod tests {
         assert_eq!(reason("notify-keyspace-events q"), "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
         assert_eq!(reason("sentinel monitor x"), "sentinel directive while not in sentinel mode");
         assert!(reason("mod.x 1").starts_with("Module Configuration detected"));
-        assert!(load_text("mod.x 1\nsearch-workers 4\nloadmodule /x.so").is_ok());
+        assert!(load_text("mod.x 1\nsearch-other 4\nloadmodule /x.so").is_ok());
     }
 
     #[test]
     fn an_unknown_directive_of_a_module_gives_a_warning() {
-        let text = "loadmodule /redisearch.so\nsearch-min-prefix 1\nsearch-timeout 5";
+        let text = "loadmodule /redisearch.so\nsearch-other 1\nsearch-timeout 5";
         let loaded = load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text.as_bytes()).unwrap();
-        assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-min-prefix has no effect")));
+        assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-other has no effect")));
     }
 
     #[test]

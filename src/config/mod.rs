@@ -27,6 +27,7 @@ mod include;
 mod line;
 mod live;
 mod load;
+mod module_table;
 pub mod modules;
 mod render;
 mod rewrite;
@@ -38,6 +39,7 @@ mod table;
 mod test_directory;
 pub mod text;
 mod value;
+pub mod write_defaults;
 
 pub use command_line::{CommandLine, parse_command_line};
 pub use live::{ConfigSetContext, ConfigSetError, LiveConfig, get, is_read_only_while_loading, is_sensitive};

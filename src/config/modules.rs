@@ -7,8 +7,9 @@ pub struct Module {
     pub version: u32,
     /// The names of its library in Redis and Valkey.
     files: &'static [&'static str],
-    /// The arguments of `loadmodule` that older versions have instead of directives.
-    arguments: &'static [(&'static str, &'static str)],
+    /// The arguments of `loadmodule` that older versions have instead of directives, each with its directive. FT.CONFIG
+    /// uses the same names.
+    pub arguments: &'static [(&'static str, &'static str)],
 }
 
 pub const JSON: Module =
@@ -18,14 +19,29 @@ pub const SEARCH: Module = Module {
     version: 80800,
     files: &["redisearch.so"],
     arguments: &[
-        ("BM25STD_TANH_FACTOR", "search-bm25std-tanh-factor"),
-        ("CURSOR_MAX_IDLE", "search-cursor-max-idle"),
         ("DEFAULT_DIALECT", "search-default-dialect"),
-        ("DEFAULT_SCORER", "search-default-scorer"),
-        ("INDEX_CURSOR_LIMIT", "search-index-cursor-limit"),
         ("MAXSEARCHRESULTS", "search-max-search-results"),
+        ("MAXAGGREGATERESULTS", "search-max-aggregate-results"),
         ("ON_TIMEOUT", "search-on-timeout"),
         ("TIMEOUT", "search-timeout"),
+        ("ON_OOM", "search-on-oom"),
+        ("DEFAULT_SCORER", "search-default-scorer"),
+        ("BM25STD_TANH_FACTOR", "search-bm25std-tanh-factor"),
+        ("CURSOR_MAX_IDLE", "search-cursor-max-idle"),
+        ("INDEX_CURSOR_LIMIT", "search-index-cursor-limit"),
+        ("MINPREFIX", "search-min-prefix"),
+        ("MAXEXPANSIONS", "search-max-prefix-expansions"),
+        ("MAXPREFIXEXPANSIONS", "search-max-prefix-expansions"),
+        ("MINSTEMLEN", "search-min-stem-len"),
+        ("MIN_PHONETIC_TERM_LEN", "search-min-phonetic-term-len"),
+        ("MULTI_TEXT_SLOP", "search-multi-text-slop"),
+        ("WORKERS", "search-workers"),
+        ("MIN_OPERATION_WORKERS", "search-min-operation-workers"),
+        ("FORK_GC_CLEAN_THRESHOLD", "search-fork-gc-clean-threshold"),
+        ("FORK_GC_RETRY_INTERVAL", "search-fork-gc-retry-interval"),
+        ("FORK_GC_RUN_INTERVAL", "search-fork-gc-run-interval"),
+        ("UNION_ITERATOR_HEAP", "search-union-iterator-heap"),
+        ("VSS_MAX_RESIZE", "search-vss-max-resize"),
     ],
 };
 pub const VECTOR_SET: Module = Module { name: "vectorset", version: 1, files: &["vset.so"], arguments: &[] };

@@ -3,7 +3,7 @@
 //! A row has, in this order: the documentation; the field of `Config` with its type and default; the name and aliases;
 //! the valid values; flags; and whether Cairn supports the directive. The macro creates a field of `Config` and a
 //! [`Directive`] in [`DIRECTIVES`] from each row. `config/cairn.conf` and `docs/directives.md` are generated from them,
-//! so write the documentation for operators.
+//! so write the documentation for operators. `module_table.rs` has the rows of the built-in modules.
 
 use std::path::PathBuf;
 
@@ -12,6 +12,7 @@ use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
 use super::directive::Support::{NoEffect, Supported};
 use super::directive::*;
+use super::module_table::with_module_sections;
 use super::slot_metrics::SlotMetrics;
 use super::special_values::*;
 use super::value::DirectiveValue;
@@ -41,6 +42,10 @@ const ONE_SYNC_CONNECTION: Support =
     NoEffect("A full sync uses one connection, and the primary keeps the changes meanwhile.");
 const OWN_HANDOVER: Support = NoEffect("A handover begins when the target has caught up, and fails after 5 seconds.");
 const FIXED_MOVE_LOG: Support = NoEffect("A node remembers its last 1,000 moves.");
+const OWN_SEARCH_THREADS: Support = NoEffect("Queries and indexes start threads as they need them.");
+const NO_SEARCH_GC: Support = NoEffect("Background merges free the memory of removed documents.");
+const OWN_INDEXES: Support = NoEffect("Cairn builds and reads its indexes in another way.");
+const OWN_SHARD_LINKS: Support = NoEffect("A node connects to a shard when a query needs it, within search-timeout.");
 
 fn string<T: From<&'static str>>(value: &'static str) -> T {
     value.into()
@@ -50,7 +55,7 @@ fn unset<T: Default>() -> T {
     T::default()
 }
 
-directives! {
+with_module_sections! {
 
 section "Network" {
     /// Addresses to listen on, at most 16. `*` means all IPv4 addresses, `::*` all IPv6 addresses. If an address starts
@@ -595,75 +600,6 @@ section "Shutdown" {
     /// What happens on SIGTERM. The values are the same as for shutdown-on-sigint.
     shutdown_on_sigterm: ShutdownFlags = ShutdownFlags::default(), "shutdown-on-sigterm",
         EnumSet(ShutdownFlags::NAMES), [MUTABLE MULTI_ARG], Supported;
-}
-
-section "Indexes" {
-    /// The dialect of queries without the option DIALECT.
-    search_default_dialect: usize = 1, "search-default-dialect", Integer(1, 4), [MUTABLE], Supported;
-    /// The scorer of queries without the option SCORER.
-    search_default_scorer: ScorerName = ScorerName::Bm25, "search-default-scorer", Enum(ScorerName::NAMES), [MUTABLE],
-        Supported;
-    /// The factor of the scorer BM25STD.TANH, for queries without the option BM25STD_TANH_FACTOR.
-    search_bm25std_tanh_factor: u64 = 4, "search-bm25std-tanh-factor", Integer(1, 10_000), [MUTABLE], Supported;
-    /// Milliseconds without a read after which a cursor of FT.AGGREGATE ends. MAXIDLE can only lower this time.
-    search_cursor_max_idle: u64 = 300_000, "search-cursor-max-idle", Integer(1, LONG_MAX), [MUTABLE], Supported;
-    /// Limit for the cursors of one index on this node.
-    search_index_cursor_limit: usize = 128, "search-index-cursor-limit", Integer(0, LONG_MAX), [MUTABLE], Supported;
-    /// Limit for the offset plus the count of LIMIT in FT.SEARCH.
-    search_max_search_results: usize = 1_000_000, "search-max-search-results", Integer(0, LONG_MAX), [MUTABLE],
-        Supported;
-    /// With `return`, FT.SEARCH and FT.AGGREGATE reply with a part of their results after the timeout, or if a shard
-    /// does not answer. Only RESP3 has a warning for this. The default of Redis is `return`.
-    search_on_timeout: OnTimeout = OnTimeout::Fail, "search-on-timeout", Enum(OnTimeout::NAMES), [MUTABLE], Supported;
-    /// Milliseconds after which a query without the option TIMEOUT ends. 0 means never. Redis has 500.
-    search_timeout: u64 = 10_000, "search-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
-}
-
-section "Filters" {
-    /// Share of false positives of a new Bloom filter, if the command gives no error rate. Filters use at most 0.25.
-    bf_error_rate: String = "0.01".into(), "bf-error-rate", Text(TextFormat::Share), [MUTABLE], Supported;
-    /// Number of items after which a new Bloom filter grows, if the command gives no capacity.
-    bf_initial_size: u64 = 100, "bf-initial-size", Integer(1, 1 << 30), [MUTABLE], Supported;
-    /// Factor by which a new Bloom filter grows. With 0, a full filter refuses new items, even with EXPANSION.
-    bf_expansion_factor: u64 = 2, "bf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
-    /// Capacity of a new cuckoo filter, if the command gives none.
-    cf_initial_size: u64 = 1024, "cf-initial-size", Integer(2, 1 << 30), [MUTABLE], Supported;
-    /// Items in each bucket of a new cuckoo filter. Larger buckets fill better, and give more false positives.
-    cf_bucket_size: u64 = 2, "cf-bucket-size", Integer(1, 255), [MUTABLE], Supported;
-    /// Number of items that a new cuckoo filter moves to find a free place, before it grows.
-    cf_max_iterations: u64 = 20, "cf-max-iterations", Integer(1, 65_535), [MUTABLE], Supported;
-    /// Factor by which a new cuckoo filter grows. 0 means that a full filter refuses new items.
-    cf_expansion_factor: u64 = 1, "cf-expansion-factor", Integer(0, 32_768), [MUTABLE], Supported;
-    /// A cuckoo filter with this many tables refuses new items.
-    cf_max_expansions: u64 = 32, "cf-max-expansions", Integer(1, 65_536), [MUTABLE], Supported;
-}
-
-section "Time series" {
-    /// Milliseconds for which a new time series keeps its samples, unless it has the option RETENTION. 0 means forever.
-    ts_retention_policy: u64 = 0, "ts-retention-policy", Integer(0, LONG_MAX), [MUTABLE], Supported;
-    /// The DUPLICATE_POLICY of a time series that is created without this option.
-    ts_duplicate_policy: SeriesPolicy = SeriesPolicy::Block, "ts-duplicate-policy", Enum(SeriesPolicy::NAMES), [MUTABLE],
-        Supported;
-    /// The limit for the time in IGNORE, for a time series that is created without this option.
-    ts_ignore_max_time_diff: u64 = 0, "ts-ignore-max-time-diff", Integer(0, LONG_MAX), [MUTABLE], Supported;
-    /// The limit for the value in IGNORE, for such a time series.
-    ts_ignore_max_val_diff: String = "0".into(), "ts-ignore-max-val-diff", Text(TextFormat::Distance), [MUTABLE],
-        Supported;
-    /// Rules for each time series that TS.ADD, TS.INCRBY or TS.DECRBY creates. A rule is
-    /// `aggregator:duration:retention[:alignment]`. The units are m (milliseconds), s, M (minutes), h and d.
-    ts_compaction_policy: String = String::new(), "ts-compaction-policy", Text(TextFormat::CompactionPolicy), [MUTABLE],
-        Supported;
-    /// The ENCODING of series that ts-compaction-policy creates. It affects RDB data and the number of expired samples.
-    ts_encoding: SeriesEncoding = SeriesEncoding::Compressed, "ts-encoding", Enum(SeriesEncoding::NAMES), [MUTABLE],
-        Supported;
-    /// The default CHUNK_SIZE of a new time series. It affects RDB data and the number of expired samples.
-    ts_chunk_size_bytes: u64 = 4096, "ts-chunk-size-bytes", Integer(48, 1 << 20), [MUTABLE], Supported;
-    /// Threads for the queries of a cluster.
-    ts_num_threads: u64 = 3, "ts-num-threads", Integer(1, 16), [MUTABLE],
-        NoEffect("Long queries start threads as they need them.");
-    /// The protocol of these queries.
-    ts_libmr_protocol: String = "INTERNAL".into(), "ts-libmr-protocol", Text(TextFormat::Short), [MUTABLE],
-        NoEffect("The nodes ask each other as they do for indexes.");
 }
 
 section "Scripts" {

@@ -58,6 +58,13 @@ impl<'a> Cx<'a> {
         self.worker.config()
     }
 
+    /// Reads the directives that decide what a write stores. A write of the primary uses those of the primary.
+    #[inline]
+    pub fn write_defaults<R>(&self, read: impl FnOnce(&Config) -> R) -> R {
+        let of_primary = self.session.relay_buffer.as_ref().and_then(|_| self.engine().write_defaults_of_primary());
+        read(of_primary.as_ref().unwrap_or(self.config()))
+    }
+
     /// Returns the length in bytes up to which a command may extend a string. Commands from a primary or an imported
     /// file have no limit here, because their source has already checked its own limit.
     pub fn string_bytes_max(&self) -> u64 {

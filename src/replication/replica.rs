@@ -7,6 +7,8 @@
 //!          CLUSTER MYID, in a cluster
 //!          REPLCONF history own-history, if this server has a stream
 //! replica: REPLCONF rdb-channel 0, if the primary does not know REPLCONF version
+//! replica: CONFIG GET of the write defaults, if the primary is Redis 8
+//! replica: REPLCONF write-defaults ?, if the primary is a Cairn that passes on the stream of Redis 8
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE or +FULLRESYNC: see `psync.rs`
@@ -18,7 +20,7 @@
 //! accepts `version` is Valkey. Otherwise, a server that accepts `rdb-channel` is Redis 8, and a server that refuses it
 //! is an older Redis. `rdb-channel 0` changes nothing on the primary.
 //!
-//! Each reply is one line, except the reply to INFO. Empty lines only show that the primary is alive.
+//! Each reply is one line, except the reply to INFO and the array of write defaults. Empty lines only show that the primary is alive.
 
 use std::collections::VecDeque;
 
@@ -30,11 +32,14 @@ use super::primary_start::ReplicaHistory;
 use super::psync::{Exactness, PsyncReply};
 use super::replica_options::{
     JSON_CAPABILITY, SEARCH_CAPABILITY, SERIES_CAPABILITY, SKETCH_CAPABILITY, VECTOR_SET_CAPABILITY,
+    WRITE_DEFAULTS_OPTION,
 };
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
+use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
 use crate::config::byte_string::ByteString;
+use crate::config::write_defaults;
 use crate::resp::write_command;
 
 const LINE_END_BYTES: usize = 2;
@@ -92,6 +97,11 @@ enum HandshakeStep {
     Capabilities,
     Version,
     RdbChannel,
+    /// The first line of an array. Errors are ignored, because the user of the replica may not have the permission.
+    WriteDefaults,
+    /// The two lines of an element of this array.
+    WriteDefaultLength,
+    WriteDefaultWord,
     CopySlots,
     /// After an error, the replica tries INFO.
     History,
@@ -142,6 +152,7 @@ pub struct Handshake {
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
     json_dialect: Option<Dialect>,
+    write_defaults: Vec<Vec<u8>>,
 }
 
 fn to_text(line: &[u8]) -> String {
@@ -165,6 +176,7 @@ impl Handshake {
                 rewind_plan: None,
                 is_primary_identified,
                 json_dialect: None,
+                write_defaults: Vec::new(),
             },
             ping,
         )
@@ -179,6 +191,12 @@ impl Handshake {
     /// Returns the dialect of the JSON writes in the stream.
     pub fn json_dialect(&self) -> Dialect {
         self.json_dialect.unwrap_or(Dialect::Unknown)
+    }
+
+    /// Returns the write defaults for the stream. Names and values alternate. The list is empty if they are unknown, or
+    /// if the stream needs none.
+    pub fn write_defaults(&self) -> &[Vec<u8>] {
+        &self.write_defaults
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
@@ -196,7 +214,7 @@ impl Handshake {
             }
             return Ok(self.request_sync_if_due());
         }
-        if line.is_empty() {
+        if line.is_empty() && self.pending_steps.front() != Some(&HandshakeStep::WriteDefaultWord) {
             return Ok(HandshakeAction::Send(Vec::new()));
         }
         let is_error = line.starts_with(b"-");
@@ -219,6 +237,9 @@ impl Handshake {
             HandshakeStep::Capabilities => {
                 let name = line.strip_prefix(b"+OK ");
                 self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
+                if self.json_dialect == Some(Dialect::Redis8) {
+                    return Ok(self.ask_for_write_defaults(&["REPLCONF", WRITE_DEFAULTS_OPTION, "?"]));
+                }
             }
             HandshakeStep::Version if is_error => {
                 let mut command = Vec::new();
@@ -227,9 +248,25 @@ impl Handshake {
                 return Ok(HandshakeAction::Send(command));
             }
             HandshakeStep::Version => _ = self.json_dialect.get_or_insert(Dialect::Valkey),
+            HandshakeStep::RdbChannel if is_error => self.json_dialect = Some(Dialect::Redis7),
             HandshakeStep::RdbChannel => {
-                self.json_dialect = Some(if is_error { Dialect::Redis7 } else { Dialect::Redis8 });
+                self.json_dialect = Some(Dialect::Redis8);
+                let names = write_defaults::directives().map(|directive| directive.name);
+                return Ok(self.ask_for_write_defaults(&["CONFIG", "GET"].into_iter().chain(names).collect::<Vec<_>>()));
             }
+            HandshakeStep::WriteDefaults => {
+                let count = line.strip_prefix(b"*").and_then(parse_u64).unwrap_or(0);
+                if count > 2 * write_defaults::directives().count() as u64 {
+                    return Err(ReplyFault::Unrequested);
+                }
+                (0..count).for_each(|_| self.pending_steps.push_front(HandshakeStep::WriteDefaultLength));
+            }
+            HandshakeStep::WriteDefaultLength if line.strip_prefix(b"$").and_then(parse_u64).is_some() => {
+                self.pending_steps.push_front(HandshakeStep::WriteDefaultWord)
+            }
+            // A value that is not set.
+            HandshakeStep::WriteDefaultLength => self.write_defaults.push(Vec::new()),
+            HandshakeStep::WriteDefaultWord => self.write_defaults.push(line.to_vec()),
             HandshakeStep::History if is_error && self.info.copy_slots.is_none() => {
                 let mut command = Vec::new();
                 write_command(&mut command, &["INFO", "replication"]);
@@ -244,6 +281,13 @@ impl Handshake {
             HandshakeStep::Psync => return Ok(self.handle_psync_reply(PsyncReply::parse(&to_text(line))?)),
         }
         Ok(self.request_sync_if_due())
+    }
+
+    fn ask_for_write_defaults(&mut self, words: &[&str]) -> HandshakeAction {
+        let mut command = Vec::new();
+        write_command(&mut command, words);
+        self.pending_steps.push_back(HandshakeStep::WriteDefaults);
+        HandshakeAction::Send(command)
     }
 
     fn handle_psync_reply(&mut self, reply: PsyncReply<'_>) -> HandshakeAction {
@@ -460,7 +504,7 @@ mod tests {
             (&["+OK cairn", "+OK"][..], Dialect::Cairn),
             (&["+OK redis7", "+OK"], Dialect::Redis7),
             (&["+OK", "+OK"], Dialect::Valkey),
-            (&["+OK", "-ERR what", "+OK"], Dialect::Redis8),
+            (&["+OK", "-ERR what", "+OK", "*0"], Dialect::Redis8),
             (&["+OK", "-ERR what", "-ERR what"], Dialect::Redis7),
         ] {
             let (mut handshake, _) = Handshake::start(replica_info());
@@ -468,6 +512,25 @@ mod tests {
                 handshake.handle_line(line.as_bytes()).unwrap();
             }
             assert_eq!(handshake.json_dialect(), expected, "{replies:?}");
+        }
+    }
+
+    #[test]
+    fn a_stream_of_redis_8_comes_with_its_write_defaults() {
+        let array = ["*4", "$20", "ts-compaction-policy", "$0", "", "$15", "bf-initial-size", "$1", "7"];
+        let words = ["ts-compaction-policy", "", "bf-initial-size", "7"];
+        for (replies, question, answer, expected) in [
+            (&["+OK", "-ERR what", "+OK"][..], "CONFIG GET bf-error-rate ", &array[..], &words[..]),
+            (&["+OK", "-ERR what", "+OK"], "CONFIG GET bf-error-rate ", &["-NOPERM no"], &[]),
+            (&["+OK redis8", "+OK"], "REPLCONF write-defaults ?", &array, &words),
+        ] {
+            let lines = [&["+PONG", "+OK"], replies, answer].concat();
+            let sent = run_handshake(replica_info(), &lines);
+            assert!(sent.iter().any(|command| command.starts_with(question)), "{sent:?}");
+            assert_eq!(sent.iter().position(|command| command.starts_with("PSYNC")), Some(lines.len()), "{sent:?}");
+            let (mut handshake, _) = Handshake::start(replica_info());
+            lines.iter().for_each(|line| drop(handshake.handle_line(line.as_bytes()).unwrap()));
+            assert_eq!(handshake.write_defaults(), expected.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
         }
     }
 

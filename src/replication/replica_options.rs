@@ -21,6 +21,8 @@ const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 pub const JSON_CAPABILITY: &str = "cairn-json";
 /// With this option, a connected replica asks for the results of the writes with [`Feature::JsonPaths`]. It has no reply.
 pub const JSON_RESULTS_OPTION: &[u8] = b"json-results";
+/// With this option, a replica asks for the write defaults of the stream. The reply has the form of CONFIG GET.
+pub const WRITE_DEFAULTS_OPTION: &str = "write-defaults";
 /// A Cairn that has indexes announces this capability.
 pub const SEARCH_CAPABILITY: &str = "cairn-search";
 /// A Cairn that has vector sets announces this capability.

@@ -39,6 +39,10 @@ TS.MRANGE - + AGGREGATION max 500 FILTER all=1 GROUPBY kind REDUCE sum"""
 # Beside `_ft.*`: the commands for Redis Enterprise.
 NOT_LISTED = {"search.clusterinfo", "search.clusterset", "timeseries.clusterset"}
 COUNT = ("FT.SEARCH", "hashes", "@n:[2,9]", "LIMIT", 0, 0)
+# A Redis with these directives stores other values than with the defaults.
+OTHER_DEFAULTS = """bf-error-rate 0.2 bf-initial-size 3 bf-expansion-factor 4 cf-initial-size 16 cf-bucket-size 1
+cf-max-iterations 2 cf-expansion-factor 2 ts-retention-policy 20 ts-duplicate-policy max ts-ignore-max-val-diff 0.5
+ts-compaction-policy sum:5m:0 ts-chunk-size-bytes 128"""
 # Each of three shards has one of these.
 TAGS = ("{b}", "{c}", "{a}")
 
@@ -144,6 +148,21 @@ def by_replication(redis, cairn):
             replica.client("REPLICAOF", "NO", "ONE")
 
 
+def with_other_defaults(redis, cairn):
+    with redis() as primary, cairn("--bf-expansion-factor", 0) as replica, cairn() as chained:
+        primary.client("CONFIG", "SET", *OTHER_DEFAULTS.split())
+        follow(replica, primary)
+        follow(chained, replica)
+        Data(primary)
+        reads = commands("BF.SCANDUMP bloom:@ 0; CF.SCANDUMP cuckoo:@ 1; TS.RANGE count:@_SUM_5 - +")
+        for way, server in (("other defaults", replica), ("other defaults in a chain", chained)):
+            wait_for_replica(primary, server)
+            for command in reads:
+                assert call(server.client, command) == call(primary.client, command), (way, command)
+            check(way, answers(primary), server)
+        assert primary.client.info("sync_full") == "1", replica.log()
+
+
 def as_cluster(redis, cairn, binary):
     def tool(*arguments):
         subprocess.run([Path(binary).with_name("cairn"), "cluster", *arguments], check=True, stdout=subprocess.DEVNULL)
@@ -201,6 +220,18 @@ def compare_command_lists(redis, cairn):
         print("ok  COMMAND LIST", flush=True)
 
 
+def set_module_directives(redis, cairn):
+    """Each public directive of the modules is known, and takes the value that Redis has."""
+    with redis() as peer:
+        lines = peer.client.raw("CONFIG", "GET", "bf-*", "cf-*", "ts-*", "search-[a-z]*").decode().split("\r\n")
+    directives = dict(zip(lines[2::4], lines[4::4], strict=True))
+    options = [word for name, value in directives.items() for word in (f"--{name}", value)]
+    with cairn(*options) as server:
+        lacking = [name for name in directives if server.client.raw("CONFIG", "GET", name) == b"*0\r\n"]
+        assert len(directives) > 50 and not lacking, lacking
+        print("ok  directives", flush=True)
+
+
 def main():
     binary, folder = sys.argv[1:]
     options = ["--repl-diskless-sync-delay", 0]
@@ -208,10 +239,12 @@ def main():
         options += ["--loadmodule", Path(folder).resolve() / name]
     redis, cairn = (partial(Server, program, *options) for program in (REDIS, binary))
     compare_command_lists(redis, cairn)
+    set_module_directives(redis, cairn)
     by_files(redis, cairn, binary)
     by_replication(redis, cairn)
+    with_other_defaults(redis, cairn)
     as_cluster(redis, cairn, binary)
-    print("4 passed, 0 failed")
+    print("6 passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ mod parallel_runs;
 mod restarts;
 mod rewinds;
 mod takeovers;
+mod write_defaults;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

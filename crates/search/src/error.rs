@@ -267,6 +267,8 @@ pub enum AggregateError {
     DuplicateProperty(Excerpt),
     LoadAfterGroups,
     SecondSort,
+    /// The count of LIMIT is above this number.
+    LargeLimit(usize),
     /// A limit, and what it counts.
     TooMany(usize, &'static str),
     DamagedPart,
@@ -297,6 +299,7 @@ impl fmt::Display for AggregateError {
             AggregateError::DuplicateProperty(name) => write!(out, "Property `{name}` specified more than once"),
             AggregateError::LoadAfterGroups => write!(out, "LOAD cannot be applied after GROUPBY"),
             AggregateError::SecondSort => write!(out, "Multiple SORTBY steps are not allowed. List all keys in one"),
+            AggregateError::LargeLimit(limit) => write!(out, "LIMIT exceeds maximum of {limit}"),
             AggregateError::TooMany(limit, things) => write!(out, "The pipeline has more than {limit} {things}"),
             AggregateError::DamagedPart => write!(out, "The answer of another shard is damaged"),
             AggregateError::Expression(error) => error.fmt(out),

@@ -39,10 +39,12 @@ pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics, VectorField};
 pub use marking::{Marker, Summary};
 pub use number::parse_number;
-pub use query::{Dialect, DocumentList, Expander, Query, QueryOptions, Word};
+pub use query::{Dialect, DocumentList, Expander, PatternLimits, Query, QueryOptions, Word};
 pub use row::Row;
-pub use search::{Hit, Hits, Match, Matches, Order, Original, Scorer, SearchOptions, SortValue, VectorReader};
+pub use search::{
+    Hit, Hits, Match, Matches, Order, Original, Scorer, SearchOptions, SortValue, VectorReader, Warnings,
+};
 pub use shape::Coordinates;
 pub use suggestions::{Completion, Suggestion, Suggestions};
-pub use text::Language;
+pub use text::{Language, TextSettings};
 pub use wire::{Decoder, Encoder};

@@ -8,7 +8,7 @@ use crate::definition::{Field, FieldKind};
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::{Kind, Query};
-use crate::text::{Language, Pattern, Stemmer, for_each_word_at, indexed_sound};
+use crate::text::{Language, Pattern, Stemmer, TextSettings, for_each_word_at, indexed_sound};
 
 /// Limit for a marked text. The tags can be long.
 const BYTES_MAX: usize = 1 << 30;
@@ -27,6 +27,7 @@ pub struct Marker<'q> {
     terms: BTreeSet<&'q [u8]>,
     patterns: Vec<&'q Pattern>,
     stemmer: Stemmer,
+    settings: TextSettings,
 }
 
 struct Token {
@@ -35,8 +36,9 @@ struct Token {
 }
 
 impl<'q> Marker<'q> {
-    pub fn new(query: &'q Query, language: Language) -> Marker<'q> {
-        let mut marker = Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language) };
+    pub fn new(query: &'q Query, language: Language, settings: TextSettings) -> Marker<'q> {
+        let mut marker =
+            Marker { terms: BTreeSet::new(), patterns: Vec::new(), stemmer: Stemmer::new(language), settings };
         query.root.visit(&mut |kind| {
             match kind {
                 Kind::Word { word, stems, sound, .. } => {
@@ -53,8 +55,9 @@ impl<'q> Marker<'q> {
     fn matches(&self, word: &[u8], has_sounds: bool, meter: &Meter<'_>) -> Result<bool, QueryError> {
         meter.spend(64)?;
         let has = |term: Option<Vec<u8>>| term.is_some_and(|term| self.terms.contains(&term[..]));
-        let is_term =
-            self.terms.contains(word) || has(self.stemmer.indexed_stem(word)) || has_sounds && has(indexed_sound(word));
+        let is_term = self.terms.contains(word)
+            || has(self.stemmer.indexed_stem(word, self.settings))
+            || has_sounds && has(indexed_sound(word, self.settings));
         self.patterns.iter().try_fold(is_term, |is_match, pattern| Ok(is_match || pattern.matches(word, meter)?))
     }
 

@@ -113,11 +113,18 @@ impl<'a> AggregateRequest<'a> {
         }
         let has_vectors = definition.fields.iter().any(|field| field.vector_options().is_some());
         let query = (has_vectors && hybrid.is_none()).then(|| selection.query(definition)).transpose()?;
-        let options =
-            PipelineOptions { adds_scores, shows_arrays: selection.returns_arrays(), query: query.as_ref(), hybrid };
+        let has_cursor = matches!(form, Form::Cursor(_));
+        let options = PipelineOptions {
+            adds_scores,
+            shows_arrays: selection.returns_arrays(),
+            query: query.as_ref(),
+            hybrid,
+            rows_max: settings.rows_max,
+            has_cursor,
+        };
         let pipeline = Pipeline::new(steps, definition, options)?;
         // A client expects all rows from a cursor.
-        selection.allows_part = settings.allows_part && !matches!(form, Form::Cursor(_));
+        selection.allows_part = settings.allows_part && !has_cursor;
         selection.lists_terms = pipeline.needs_terms();
         Ok(AggregateRequest { selection, pipeline, adds_scores, form })
     }
@@ -213,7 +220,7 @@ fn write_hybrid(mut table: Table, started: RawTicks, call: &Call, reply: &mut Re
         }
     }
     reply.simple("warnings");
-    write_warnings(reply, table.is_partial);
+    write_warnings(reply, table.warnings);
     reply.simple("execution_time");
     reply.double(clock::raw_ticks().nanos_since(started) as f64 / 1e6);
     Ok(())
@@ -237,7 +244,7 @@ fn write_rows(table: &mut Table, count: usize, call: &Call, reply: &mut ReplyWri
             return Err(REPLY_TOO_LARGE);
         }
     }
-    write_tail(reply, table.total, table.is_partial);
+    write_tail(reply, table.total, table.warnings);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use cairn_search::NamedDefinition;
+use cairn_search::{NamedDefinition, Warnings};
 
 use super::cluster::coordinate;
 use super::matches::{self, Stop};
@@ -14,11 +14,13 @@ use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
 use crate::base::{clock, glob};
 use crate::commands::REPLY_BYTES_MAX;
+use crate::config::choices::OnFullMemory;
 use crate::engine::Engine;
 use crate::engine::pool::Pool;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::cursors::Owner;
 use crate::execution::acl_check::AllowedKeys;
+use crate::execution::admission::OUT_OF_MEMORY;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
@@ -54,6 +56,9 @@ pub fn spell_check(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
     require_indexed_keys(cx)?;
+    if cx.config().search_on_oom == OnFullMemory::Fail && cx.worker.is_out_of_memory() {
+        return Err(ReplyError::new(OUT_OF_MEMORY));
+    }
     let call = Call::new(cx, args);
     run_on_worker_or_pool(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
 }
@@ -159,11 +164,12 @@ impl Runner<'_, '_> {
 pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
     ReplyError::new("ERR this command needs other shards, so it cannot run in a transaction or a script");
 
-/// The end of the timeout. The time for which a query waits for a new index does not count.
+/// The end of the timeout, and what the results lack. The time for which a query waits for a new index does not count.
 #[derive(Default)]
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,
     is_cut: Cell<bool>,
+    has_cut_pattern: Cell<bool>,
     has_lost_hit: Cell<bool>,
 }
 
@@ -202,6 +208,15 @@ impl Deadline {
 
     pub fn is_cut(&self) -> bool {
         self.is_cut.get()
+    }
+
+    /// Notes that a pattern has more words than `search-max-prefix-expansions`.
+    pub fn note_cut_pattern(&self) {
+        self.has_cut_pattern.set(true);
+    }
+
+    pub fn warnings(&self) -> Warnings {
+        Warnings { is_late: self.is_cut(), has_cut_pattern: self.has_cut_pattern.get() }
     }
 }
 

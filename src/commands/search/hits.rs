@@ -1,6 +1,8 @@
 //! Finds and writes the hits of FT.SEARCH.
 
-use cairn_search::{Cell, Decoder, Encoder, Field, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue};
+use cairn_search::{
+    Cell, Decoder, Encoder, Field, Hit, Marker, Order, QueryError, Scalar, SearchOptions, SortValue, Warnings,
+};
 use smallvec::SmallVec;
 
 use super::content::{Document, Mark, write_fields};
@@ -25,8 +27,7 @@ pub(super) struct Page {
     total: u64,
     count: usize,
     bytes: Vec<u8>,
-    /// True if some matches are missing, because the user accepts that after a timeout.
-    pub is_partial: bool,
+    pub warnings: Warnings,
 }
 
 /// The matches in the order of the reply. The list ends at some point after the requested page.
@@ -139,7 +140,8 @@ fn collect(
     let (mut bytes, mut written_count, mut dropped_count) = (Vec::new(), 0, 0);
     let mut out = ReplyWriter::new(&mut bytes, scan.call.protocol);
     let language = request.selection.query_options.language.unwrap_or(scan.definition().language);
-    let marker = (request.highlight.is_some() || request.summary.is_some()).then(|| Marker::new(&scan.query, language));
+    let marker = (request.highlight.is_some() || request.summary.is_some())
+        .then(|| Marker::new(&scan.query, language, scan.snapshot.text_settings));
     // Later matches take the place of the hits that no longer match.
     let total = 'ranking: loop {
         let ranking = rank(scan, request, access, if count == 0 { 0 } else { offset + count + 2 * dropped_count })?;
@@ -184,7 +186,7 @@ fn collect(
             break ranking.total.saturating_sub(dropped_count);
         }
     };
-    Ok(Page { total: total as u64, count: written_count, bytes, is_partial: false })
+    Ok(Page { total: total as u64, count: written_count, bytes, warnings: Warnings::default() })
 }
 
 /// Returns the order if SORTBY names a distance.
@@ -349,7 +351,7 @@ impl Page {
     pub fn write(&self, request: &Request<'_>, reply: &mut ReplyWriter<'_>) {
         write_head(reply, self.total, self.count, 1 + request.part_count());
         reply.raw(&self.bytes);
-        write_tail(reply, self.total, self.is_partial);
+        write_tail(reply, self.total, self.warnings);
     }
 }
 
@@ -366,18 +368,21 @@ pub(super) fn write_head(reply: &mut ReplyWriter<'_>, total: u64, count: usize, 
     reply.array(count);
 }
 
-pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64, is_partial: bool) {
+pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64, warnings: Warnings) {
     if reply.protocol == Protocol::Resp3 {
         reply.simple("total_results");
         reply.unsigned(total);
         reply.simple("warning");
-        write_warnings(reply, is_partial);
+        write_warnings(reply, warnings);
     }
 }
 
-pub(super) fn write_warnings(reply: &mut ReplyWriter<'_>, is_partial: bool) {
-    reply.array(is_partial.into());
-    if is_partial {
+pub(super) fn write_warnings(reply: &mut ReplyWriter<'_>, Warnings { is_late, has_cut_pattern }: Warnings) {
+    reply.array(usize::from(is_late) + usize::from(has_cut_pattern));
+    if is_late {
         reply.simple(&QueryError::Stopped.to_string());
+    }
+    if has_cut_pattern {
+        reply.simple("Max prefix expansions limit was reached");
     }
 }

@@ -19,9 +19,9 @@ use super::content::Document;
 use super::hits::REPLY_TOO_LARGE;
 use super::matches::{self, Stop};
 use super::selection::Selection;
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-use crate::base::{clock, random};
 use crate::cluster::coverage::{Assignment, Layout, Remainder};
 use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::Engine;
@@ -131,6 +131,9 @@ impl Scan<'_> {
         let result = (read(&scan, access)?, scan.scope.as_ref().map(|scope| scan.remainder(scope)).transpose()?);
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
             return Err(Stop::Outdated);
+        }
+        if snapshot.has_cut_pattern() {
+            deadline.note_cut_pattern();
         }
         live.query_count.add(1);
         live.query_nanos.add(clock::raw_ticks().nanos_since(started));
@@ -305,7 +308,7 @@ impl Scan<'_> {
     }
 
     fn still_matches(&self, query: &Query, new_row: Option<&Row>) -> Result<bool, Stop> {
-        let test = |row| query.matches(self.definition(), row, random::below(u64::MAX), self.must_stop);
+        let test = |row| query.matches(self.snapshot, row, self.must_stop);
         Ok(new_row.map_or(Ok(true), test)?)
     }
 

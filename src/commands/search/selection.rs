@@ -1,6 +1,8 @@
 //! The options that FT.SEARCH and FT.AGGREGATE share. They select the documents, and give them scores.
 
-use cairn_search::{Definition, Dialect, Expander, FieldKind, Language, NamedDefinition, Query, QueryOptions, Scorer};
+use cairn_search::{
+    Definition, Dialect, Expander, FieldKind, Language, NamedDefinition, PatternLimits, Query, QueryOptions, Scorer,
+};
 
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
@@ -17,6 +19,9 @@ pub(super) struct Settings {
     /// 0 means no limit.
     pub timeout_ms: u64,
     pub results_max: usize,
+    /// Limit for the rows of FT.AGGREGATE.
+    pub rows_max: Option<usize>,
+    pub pattern_limits: PatternLimits,
     /// True if a timeout or a missing shard gives a part of the results, and no error.
     pub allows_part: bool,
     pub scorer: ScorerName,
@@ -28,10 +33,16 @@ pub(super) struct Settings {
 
 impl Settings {
     pub fn of(config: &Config) -> Settings {
+        let unless_highest = |limit: usize| Some(limit).filter(|limit| *limit < i64::MAX as usize);
         Settings {
             dialect: config.search_default_dialect,
             timeout_ms: config.search_timeout,
             results_max: config.search_max_search_results,
+            rows_max: unless_highest(config.search_max_aggregate_results),
+            pattern_limits: PatternLimits {
+                affix_bytes_min: config.search_min_prefix,
+                terms_max: unless_highest(config.search_max_prefix_expansions),
+            },
             allows_part: config.search_on_timeout == OnTimeout::Return,
             scorer: config.search_default_scorer,
             tanh_factor: config.search_bm25std_tanh_factor,
@@ -133,7 +144,11 @@ impl<'a> Selection<'a> {
     pub fn new(text: &'a [u8], settings: Settings, index: &'a NamedDefinition) -> Selection<'a> {
         Selection {
             text,
-            query_options: QueryOptions { synonyms: Some(&index.synonyms), ..QueryOptions::default() },
+            query_options: QueryOptions {
+                synonyms: Some(&index.synonyms),
+                pattern_limits: settings.pattern_limits,
+                ..QueryOptions::default()
+            },
             dialect: settings.dialect,
             filters: Vec::new(),
             vector_part: None,

@@ -48,10 +48,10 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    /// Adds a warning to the reply if the query has stopped at its deadline.
+    /// Adds the warnings of the query to the reply.
     pub fn after(mut self, deadline: &Deadline) -> Answer {
-        if let Answer::Page(Page { is_partial, .. }) | Answer::Table(Table { is_partial, .. }) = &mut self {
-            *is_partial = deadline.is_cut();
+        if let Answer::Page(Page { warnings, .. }) | Answer::Table(Table { warnings, .. }) = &mut self {
+            *warnings = deadline.warnings();
         }
         self
     }

@@ -297,6 +297,74 @@ fn directives_set_the_scorer_and_limit_the_cursors() {
 }
 
 #[test]
+fn directives_limit_patterns() {
+    let mut server = TestServer::new();
+    run(&mut server, "FT.CREATE i SCHEMA t TEXT g TAG n NUMERIC");
+    for (number, word) in ["aa", "abz", "ab", "abc", "xab"].iter().enumerate() {
+        run(&mut server, &format!("HSET {word} t {word} g {word} n {number}"));
+        // Each query ends a segment.
+        keys(&mut server, "*");
+    }
+    let found = |server: &mut TestServer, query: &str| keys(server, &format!("{query} SORTBY n DIALECT 2"));
+    assert_eq!(found(&mut server, "a*"), ":4 aa abz ab abc");
+    run(&mut server, "FT.CONFIG SET MINPREFIX 2");
+    for (query, expected) in [("a*", ":0"), ("*z", ":0"), ("@g:{a*|xa*}", ":1 xab"), ("\"w'x*'\"", ":1 xab")] {
+        assert_eq!(found(&mut server, query), expected, "{query}");
+    }
+    run(&mut server, "CONFIG SET search-max-prefix-expansions 2");
+    for query in ["ab*", "*ab*", "%abx%", "@g:{ab*}"] {
+        assert_eq!(found(&mut server, query), ":2 ab abc", "{query}");
+    }
+    run(&mut server, "HELLO 3");
+    assert!(run(&mut server, "FT.SEARCH i ab*").ends_with("*1 +Max prefix expansions limit was reached"));
+    // The word of a removed document does not count.
+    run(&mut server, "DEL ab");
+    assert!(run(&mut server, "FT.AGGREGATE i ab*").ends_with("+total_results :2 +warning *0"));
+}
+
+#[test]
+fn a_directive_limits_the_rows_of_an_aggregation() {
+    let mut server = server_with_index();
+    run(&mut server, "HSET d:3 n 3");
+    run(&mut server, "FT.CONFIG SET MAXAGGREGATERESULTS 2");
+    for (steps, expected) in [
+        ("LOAD 1 n", ":3 n 1 n 2"),
+        ("LOAD 1 n LIMIT 1 2", ":3 n 2 n 3"),
+        ("LIMIT 0 3", "-LIMIT exceeds maximum of 2"),
+        ("SORTBY 2 @n DESC MAX 3", ":3 n 3 n 2"),
+        ("GROUPBY 0 REDUCE COUNT 0 AS c", ":1 c 3"),
+        ("LOAD 1 n WITHCURSOR", ":3 n 1 n 2 n 3 :0"),
+    ] {
+        assert_eq!(words(&mut server, &format!("FT.AGGREGATE i * {steps}")), expected, "{steps}");
+    }
+    run(&mut server, "FT.CONFIG SET MAXAGGREGATERESULTS -1");
+    assert_eq!(words(&mut server, "FT.CONFIG GET MAXAGGREGATERESULTS"), "+MAXAGGREGATERESULTS unlimited");
+}
+
+#[test]
+fn directives_decide_how_an_index_stores_words() {
+    let own = |config: &mut Config| {
+        (config.search_min_stem_len, config.search_min_phonetic_term_len, config.search_multi_text_slop) = (5, 4, 3)
+    };
+    for (mut server, expected) in [(TestServer::new(), [1, 1, 0]), (TestServer::with_config(own), [0, 0, 1])] {
+        run(&mut server, "FT.CREATE i ON JSON SCHEMA $.t[*] AS t TEXT PHONETIC dm:en");
+        run(&mut server, r#"JSON.SET d $ '{"t":["runs","jon"]}'"#);
+        let totals = ["running EXPANDER SBSTEM", "john", "'runs jon' SLOP 2"]
+            .map(|query| keys(&mut server, &format!("{query} LIMIT 0 0")));
+        assert_eq!(totals, expected.map(|total| format!(":{total}")));
+    }
+}
+
+#[test]
+fn a_directive_refuses_queries_while_memory_is_full() {
+    let mut server = server_with_index();
+    run(&mut server, "CONFIG SET maxmemory 1");
+    assert_eq!(keys(&mut server, "red"), ":1 d:1");
+    run(&mut server, "CONFIG SET search-on-oom fail");
+    assert!(keys(&mut server, "red").starts_with("-OOM"));
+}
+
+#[test]
 fn payloads_terms_and_sounds_count() {
     let mut server = TestServer::new();
     let explained = ":1 a 0.28768207245178085 +The document has the score 1.00 and the length 2. The average length is 2.00 \

@@ -59,10 +59,10 @@ fn create_with(cx: &mut Cx<'_>, key: &[u8], settings: Settings) -> CommandResult
 
 /// Creates a series for its first sample, with the destinations of `ts-compaction-policy`.
 pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: &[&[u8]]) -> CommandResult {
-    let (key, config) = (args[1], cx.config());
-    let (defaults, policy) = (default_settings(config), config.ts_compaction_policy.as_bytes());
+    let (key, defaults) = (args[1], cx.write_defaults(default_settings));
     let settings = parse_settings(args, options, defaults.clone())?;
-    let rules = CompactionPolicy::parse(policy).expect("the directive was checked").rules;
+    let policy = cx.write_defaults(|config| CompactionPolicy::parse(config.ts_compaction_policy.as_bytes()));
+    let rules = policy.expect("the directive was checked").rules;
     let destinations: Vec<Vec<u8>> = rules.iter().map(|rule| rule.destination_key(key)).collect();
     for destination in &destinations {
         if cx.engine().may_link(key, destination) {
@@ -74,7 +74,8 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: &[&[u8
     let request_bytes: usize = args.iter().map(|argument| argument.len()).sum();
     reserve_log_space(cx, args, rules.len() * EFFECTS_PER_RULE * (LOG_BYTES + request_bytes))?;
     create_with(cx, key, settings.clone())?;
-    let encoding = Encoding::from_name(config.ts_encoding.name().as_bytes()).expect("both have the same names");
+    let encoding = cx.write_defaults(|config| config.ts_encoding.name());
+    let encoding = Encoding::from_name(encoding.as_bytes()).expect("both have the same names");
     for (rule, destination) in rules.iter().zip(&destinations) {
         if cx.engine().may_link(key, destination) && !cx.keyspace.exists(destination) {
             let (retention_ms, labels) = (rule.retention_ms, rule.destination_labels(&settings.labels));
@@ -89,7 +90,7 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: &[&[u8
 
 /// TS.CREATE key [option ...]
 pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let settings = parse_settings(args, &args[2..], default_settings(cx.config()))?;
+    let settings = parse_settings(args, &args[2..], cx.write_defaults(default_settings))?;
     if cx.keyspace.exists(args[1]) {
         return Err(ReplyError::new("ERR TSDB: key already exists"));
     }

@@ -121,7 +121,7 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
 fn add_with_links(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<u64>, ReplyError> {
     let (key, options) = (args[1], &args[4..]);
     let policy = if let Some(series) = peek(cx, key) {
-        let policy = policy_of(series, options)?.unwrap_or_else(|| default_policy(cx.config()));
+        let policy = policy_of(series, options)?.unwrap_or_else(|| cx.write_defaults(default_policy));
         prepare(cx, args, [(key, sample.timestamp)].into_iter())?;
         policy
     } else {
@@ -183,7 +183,7 @@ fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec
         Attempt::Ignored { newest_timestamp } => Some(newest_timestamp),
         Attempt::Unhandled => {
             let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
-            let policy = own_policy.unwrap_or_else(|| *server_policy.insert(default_policy(cx.config())));
+            let policy = own_policy.unwrap_or_else(|| *server_policy.insert(cx.write_defaults(default_policy)));
             store(cx, key, sample, policy)?
         }
     };

@@ -50,12 +50,13 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         parse_in(text, 0..=GROWTH_MAX, ["ERR bad expansion", "ERR expansion must be in the range [0, 32768]"])
     };
     let growth = options.iter().position(|option| is_word(option, "EXPANSION")).map(parse_growth).transpose()?;
+    let default_growth = cx.write_defaults(|config| config.bf_expansion_factor);
     // As in Redis, `bf-expansion-factor 0` implies NONSCALING. A replay must not depend on this directive.
-    let is_fixed_by_default = cx.config().bf_expansion_factor == 0 && !is_final(cx);
+    let is_fixed_by_default = default_growth == 0 && !is_final(cx);
     let growth = match (growth, is_fixed_by_default || options.iter().any(|option| is_word(option, "NONSCALING"))) {
         (Some(1..), true) => return Err(ReplyError::new("Nonscaling filters cannot expand")),
         (_, true) => 0,
-        (_, false) => growth.unwrap_or(cx.config().bf_expansion_factor),
+        (_, false) => growth.unwrap_or(default_growth),
     };
     if find::<Bloom>(cx, args[1])?.is_some() {
         return Err(EXISTS);
@@ -103,7 +104,7 @@ fn add_or_create(
     if let Some(count) = add_items(cx, key, items, false)? {
         return Ok(count);
     }
-    settings(cx.config()).ok_or(NOT_FOUND)?.create(cx, key)?;
+    cx.write_defaults(settings).ok_or(NOT_FOUND)?.create(cx, key)?;
     Ok(add_items(cx, key, items, true)?.expect("the key exists"))
 }
 
@@ -121,7 +122,7 @@ pub fn madd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// BF.INSERT key [CAPACITY capacity] [ERROR error_rate] [EXPANSION growth] [NOCREATE] [NONSCALING] ITEMS item [item ...]
 pub fn insert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (mut settings, mut may_create, mut rest) = (Settings::of(cx.config()), true, &args[2..]);
+    let (mut settings, mut may_create, mut rest) = (cx.write_defaults(Settings::of), true, &args[2..]);
     let mut may_grow = settings.growth > 0;
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {

@@ -46,7 +46,7 @@ fn create(cx: &mut Cx<'_>, key: &[u8], capacity: u64, settings: CuckooSettings) 
 
 /// CF.RESERVE key capacity [BUCKETSIZE size] [MAXITERATIONS count] [EXPANSION growth]
 pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let ((options, []), mut settings) = (args[3..].as_chunks(), default_settings(cx.config())) else {
+    let ((options, []), mut settings) = (args[3..].as_chunks(), cx.write_defaults(default_settings)) else {
         return Err(wrong_arity(args));
     };
     parse_i64(args[2]).ok_or(ReplyError::new(BAD_CAPACITY))?;
@@ -77,7 +77,7 @@ impl Addition<'_> {
     fn run(self, cx: &mut Cx<'_>, capacity: Option<u64>) -> CommandResult {
         let tables_max = if is_final(cx) { usize::MAX } else { cx.config().cf_max_expansions as usize };
         if !self.add_to_filter(cx, tables_max, false)? {
-            let (settings, capacity) = (default_settings(cx.config()), capacity.ok_or(NOT_FOUND)?);
+            let (settings, capacity) = (cx.write_defaults(default_settings), capacity.ok_or(NOT_FOUND)?);
             if tables_max == 1 {
                 return Err(TOO_MANY_TABLES);
             }
@@ -122,7 +122,8 @@ fn add_one(cx: &mut Cx<'_>, args: &[&[u8]], duplicates: Duplicates) -> CommandRe
         Ok(is_added) => reply.boolean(is_added),
         Err(error) => reply.error(&error.into()),
     };
-    Addition { key: args[1], items: &args[2..], duplicates, write }.run(cx, Some(cx.config().cf_initial_size))
+    let capacity = cx.write_defaults(|config| config.cf_initial_size);
+    Addition { key: args[1], items: &args[2..], duplicates, write }.run(cx, Some(capacity))
 }
 
 /// CF.ADD key item
@@ -155,7 +156,7 @@ fn add_many(cx: &mut Cx<'_>, args: &[&[u8]], duplicates: Duplicates) -> CommandR
     let (config, mut rest) = (cx.config(), &args[2..]);
     // A replay can have another bucket size, but it creates no filter here.
     let capacity_min = if is_final(cx) { 0 } else { 2 * config.cf_bucket_size };
-    let (mut capacity, mut may_create) = (config.cf_initial_size, true);
+    let (mut capacity, mut may_create) = (cx.write_defaults(|config| config.cf_initial_size), true);
     let mut next = || rest.split_off_first().copied().ok_or_else(|| wrong_arity(args));
     loop {
         // As in Redis, the first letter of an option is enough.

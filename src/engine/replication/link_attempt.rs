@@ -88,6 +88,7 @@ impl Engine {
             self.replication.role.with_link_of(generation, |link| {
                 if action.is_ok() {
                     self.set_json_dialect_of_primary(handshake.json_dialect());
+                    self.set_write_defaults_of_primary(handshake.write_defaults());
                 }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {

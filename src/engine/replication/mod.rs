@@ -19,5 +19,6 @@ mod stored_position;
 mod sync_pipe;
 pub(super) mod takeover;
 pub mod unshared_writes;
+mod write_defaults;
 
 pub use replica_list::{Replica, Replicas};

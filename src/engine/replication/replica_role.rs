@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::json_dialect::StreamDialect;
+use super::write_defaults::StreamDefaults;
 use crate::base::clock;
 use crate::cluster::ClusterState;
 use crate::engine::clients::blocking::UnblockReason;
@@ -68,6 +69,7 @@ pub struct ReplicaRole {
     /// held shared.
     pub selected_db: AtomicU16,
     pub(super) json_dialect: StreamDialect,
+    pub(super) write_defaults: StreamDefaults,
     pub local_expiries: LocalExpiries,
     /// Offset up to which the stream is known to be on the disk. 0 if there is no log.
     pub(super) durable_offset: AtomicU64,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cairn_search::{Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics, Version};
+use cairn_search::{
+    Backlog, Definition, Index, NamedDefinition, RowError, Snapshot, Statistics, TextSettings, Version,
+};
 use parking_lot::Mutex;
 
 use super::graphs::Graphs;
@@ -13,6 +15,7 @@ use super::{Host, SlotAccess, SlotBusy};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::{clock, memory, random};
+use crate::config::Config;
 use crate::engine::persistence_state::restriction;
 use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
@@ -73,12 +76,18 @@ struct Jobs {
 impl LiveIndex {
     pub(super) fn new(
         named: &NamedDefinition,
+        config: &Config,
         host: Arc<Host>,
         (origin, replaced): (Origin, Option<&LiveIndex>),
         slots_with_keys: impl Iterator<Item = SlotId>,
     ) -> LiveIndex {
         let stale = StaleSlots::new(slots_with_keys);
-        let index = Index::new(named.definition.clone(), host.thread_count, random::below(u64::MAX));
+        let index = Index::new(named.definition.clone(), host.thread_count, random::below(u64::MAX))
+            .with_text_settings(TextSettings {
+                stemmed_bytes_min: config.search_min_stem_len,
+                sound_bytes_min: config.search_min_phonetic_term_len,
+                array_position_gap: config.search_multi_text_slop,
+            });
         LiveIndex {
             name: named.name.clone(),
             graphs: Graphs::new(&named.name, &index, replaced.map(|replaced| &replaced.graphs)),

@@ -106,6 +106,7 @@ impl Indexes {
             Some(kept) if origin == Origin::Command && Arc::ptr_eq(kept.definition(), &named.definition) => kept,
             replaced => Arc::new(LiveIndex::new(
                 named,
+                &engine.config.load(),
                 host.clone(),
                 (origin, replaced.as_deref()),
                 engine.keyspace.occupied.iter(),

@@ -23,6 +23,9 @@ pub struct PipelineOptions<'a> {
     pub query: Option<&'a Query>,
     /// For FT.HYBRID. Its matches are those of [`Snapshot::unite_best`](crate::Snapshot::unite_best).
     pub hybrid: Option<Hybrid<'a>>,
+    /// Limit for the count of LIMIT, for the rows after SORTBY, and for the result unless a cursor reads it.
+    pub rows_max: Option<usize>,
+    pub has_cursor: bool,
 }
 
 /// A value that the index lacks, so the caller must read it from the key.
@@ -166,6 +169,7 @@ impl Pipeline {
         if needs_limit {
             builder.arrangement().count.get_or_insert(SORTED_ROWS);
         }
+        options.rows_max.into_iter().for_each(|rows_max| builder.limit_rows(rows_max));
         if builder.pipeline.stages.is_empty() || !builder.steps.is_empty() {
             builder.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
         }
@@ -241,11 +245,26 @@ impl Builder<'_> {
             Kind::Group(keys, calls) => self.group(&keys, calls)?,
             Kind::Sort(keys, count) => self.sort(&keys, count)?,
             Kind::Limit { offset, count } => {
+                if let Some(rows_max) = self.options.rows_max.filter(|rows_max| count > *rows_max) {
+                    return Err(Error::LargeLimit(rows_max));
+                }
                 let arrangement = self.arrangement();
                 (arrangement.offset, arrangement.count) = (offset, Some(count));
             }
         }
         Ok(())
+    }
+
+    /// Applies [`PipelineOptions::rows_max`] after the last step.
+    fn limit_rows(&mut self, rows_max: usize) {
+        if !self.options.has_cursor && self.arrangement().keys.is_empty() {
+            self.arrangement().count.get_or_insert(rows_max);
+        }
+        for stage in &mut self.pipeline.stages {
+            if let Collection::Rows(Arrangement { keys, count, .. }) = &mut stage.collection {
+                *count = count.or((!keys.is_empty()).then_some(SORTED_ROWS)).map(|count| count.min(rows_max));
+            }
+        }
     }
 
     fn end_stage(&mut self, collection: Collection) {

@@ -12,7 +12,7 @@ use crate::definition::Sorting;
 use crate::error::{AggregateError as Error, ExpressionError};
 use crate::expression::Scalar;
 use crate::meter::Meter;
-use crate::search::{Hit, Match, Matches};
+use crate::search::{Hit, Match, Matches, Warnings};
 use crate::text::{shown_term, to_lower_case};
 use crate::wire::{Decoder, Encoder};
 
@@ -50,8 +50,7 @@ pub struct Aggregation<'p> {
 pub struct Table {
     /// The number of matches, or of the groups of the last GROUPBY, minus the rows that FILTER has dropped.
     pub total: u64,
-    /// True if some matches are missing, because the caller has accepted a timeout.
-    pub is_partial: bool,
+    pub warnings: Warnings,
     /// Names with their columns.
     properties: Vec<(Vec<u8>, usize)>,
     whole: Option<usize>,
@@ -217,7 +216,7 @@ impl<'p> Aggregation<'p> {
             (total, rows) = next.end_stage()?;
         }
         let properties = pipeline.properties.iter().map(|property| (property.name.clone(), property.shown)).collect();
-        Ok(Table { total, is_partial: false, properties, whole: pipeline.whole, rows: rows.into() })
+        Ok(Table { total, warnings: Warnings::default(), properties, whole: pipeline.whole, rows: rows.into() })
     }
 
     fn end_stage(self) -> Result<(u64, Vec<Row>), Error> {

@@ -31,9 +31,11 @@ pub(crate) use self::vectors::VectorSnapshot;
 use crate::definition::Definition;
 use crate::row::Row;
 use crate::segment::Segment;
+use crate::text::TextSettings;
 
 pub struct Index {
     definition: Arc<Definition>,
+    text_settings: TextSettings,
     partitions: Box<[PartitionLock]>,
     vector_fields: Box<[Arc<VectorField>]>,
     last_id: AtomicU64,
@@ -88,12 +90,19 @@ impl Index {
         let vector_fields = VectorField::all_of(&definition);
         Index {
             definition,
+            text_settings: TextSettings::default(),
             partitions,
             vector_fields,
             last_id: AtomicU64::new(0),
             prefers_merge: AtomicBool::new(false),
             seed,
         }
+    }
+
+    /// Must be called before the first document is added.
+    pub fn with_text_settings(self, text_settings: TextSettings) -> Index {
+        assert_eq!(self.last_id(), 0, "all documents of an index have the same settings");
+        Index { text_settings, ..self }
     }
 
     pub fn definition(&self) -> &Arc<Definition> {
@@ -171,7 +180,16 @@ impl Index {
         let view =
             |field: &Arc<VectorField>| VectorSnapshot { field: field.clone(), view: field.vectors.read().view() };
         let vectors = self.vector_fields.iter().map(view).collect();
-        (Snapshot { definition: self.definition.clone(), seed: self.seed, parts, partition_ends, vectors }, backlog)
+        let snapshot = Snapshot {
+            definition: self.definition.clone(),
+            text_settings: self.text_settings,
+            seed: self.seed,
+            parts,
+            partition_ends,
+            vectors,
+            has_cut_pattern: AtomicBool::new(false),
+        };
+        (snapshot, backlog)
     }
 
     /// Inverts or merges some segments. Returns false if no work is left, apart from that of other threads.
@@ -187,7 +205,7 @@ impl Index {
         let Some((partition, job)) = kinds.into_iter().find_map(take) else { return false };
         let (Job::Invert(sources) | Job::Merge(sources)) = &job;
         let mut end = JobEnd { partition, sources, merged: None };
-        sources.iter().for_each(|source| _ = source.segment.invert(&self.definition, self.seed));
+        sources.iter().for_each(|source| _ = source.segment.invert(&self.definition, self.text_settings, self.seed));
         end.merged = matches!(job, Job::Merge(_)).then(|| {
             Segment::merge(
                 &sources.iter().map(|source| (&*source.segment, &source.removed.documents)).collect::<Vec<_>>(),

@@ -1,11 +1,13 @@
 //! The documents of an index at one moment, for one search.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::VectorSnapshot;
 use crate::bitmap::Bitmap;
 use crate::definition::Definition;
 use crate::segment::{Inverted, Segment};
+use crate::text::TextSettings;
 
 /// The removed documents of a segment. A writer copies them if a snapshot or a merge shares them.
 #[derive(Clone, Default)]
@@ -57,11 +59,13 @@ impl SegmentVersion {
 
 pub struct Snapshot {
     pub(crate) definition: Arc<Definition>,
+    pub text_settings: TextSettings,
     pub(crate) seed: u64,
     pub(crate) parts: Vec<SegmentVersion>,
     /// For each partition, the end of its segments in `parts`.
     pub(super) partition_ends: Vec<usize>,
     pub(crate) vectors: Vec<VectorSnapshot>,
+    pub(crate) has_cut_pattern: AtomicBool,
 }
 
 impl Snapshot {
@@ -72,6 +76,11 @@ impl Snapshot {
         let parts = &self.parts[start..self.partition_ends[partition]];
         let index = parts.partition_point(|part| part.segment.id(0) <= id).checked_sub(1)?;
         Some((start + index, parts[index].segment.find(id)?))
+    }
+
+    /// Returns true if a search has left out words because of [`PatternLimits::terms_max`](crate::PatternLimits).
+    pub fn has_cut_pattern(&self) -> bool {
+        self.has_cut_pattern.load(Ordering::Relaxed)
     }
 
     pub fn document_count(&self) -> usize {

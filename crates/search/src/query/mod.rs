@@ -36,6 +36,15 @@ pub enum Expander {
     Sounds,
 }
 
+/// Limits for the patterns of a query. By default, there are none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PatternLimits {
+    /// A shorter prefix, suffix or infix matches nothing.
+    pub affix_bytes_min: usize,
+    /// A pattern stands only for this many words or tags, the first ones in the order of their bytes.
+    pub terms_max: Option<usize>,
+}
+
 /// The options of FT.SEARCH that change the meaning of its query.
 #[derive(Clone, Copy, Default)]
 pub struct QueryOptions<'a> {
@@ -55,6 +64,7 @@ pub struct QueryOptions<'a> {
     /// INFIELDS: the names of the text fields to search. If none of them is a text field, all are searched.
     pub text_fields: &'a [&'a [u8]],
     pub synonyms: Option<&'a Synonyms>,
+    pub pattern_limits: PatternLimits,
 }
 
 impl QueryOptions<'_> {
@@ -77,26 +87,28 @@ pub struct Query {
     pub payload: Vec<u8>,
     /// True if each [`Match`](crate::Match) needs the terms that it has, for the function `matched_terms`.
     pub lists_terms: bool,
+    pub(crate) pattern_limits: PatternLimits,
 }
 
 impl Query {
     pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Result<Query, QueryError> {
         let (root, clauses) = parser::parse(text, definition, options)?;
-        Ok(Query { clauses, ..Query::of(root.unwrap_or(Kind::Nothing.into())) })
+        Ok(Query { clauses, pattern_limits: options.pattern_limits, ..Query::of(root.unwrap_or(Kind::Nothing.into())) })
     }
 
-    /// Returns a query for the documents that match all `queries`. Only the first one may compare vectors.
+    /// Returns a query for the documents that match all `queries`. Only the first one may compare vectors, and
+    /// its limits apply to all.
     pub fn all_of(mut queries: Vec<Query>) -> Result<Query, QueryError> {
         if queries[1..].iter().any(Query::has_vectors) {
             return Err(QueryError::TooMany(0, "vectors in a filter"));
         }
-        let clauses = std::mem::take(&mut queries[0].clauses);
+        let (clauses, pattern_limits) = (std::mem::take(&mut queries[0].clauses), queries[0].pattern_limits);
         let mut children: Vec<Node> = queries.into_iter().map(|query| query.root).collect();
         let root = match children.len() {
             1 => children.remove(0),
             _ => Kind::And { children, closeness: Closeness::default(), form: AndForm::Sealed }.into(),
         };
-        Ok(Query { clauses, ..Query::of(root) })
+        Ok(Query { clauses, pattern_limits, ..Query::of(root) })
     }
 
     /// Returns a query for the documents of some lists.
@@ -106,7 +118,14 @@ impl Query {
     }
 
     fn of(root: Node) -> Query {
-        Query { root, clauses: Vec::new(), lists: Vec::new(), payload: Vec::new(), lists_terms: false }
+        Query {
+            root,
+            clauses: Vec::new(),
+            lists: Vec::new(),
+            payload: Vec::new(),
+            lists_terms: false,
+            pattern_limits: PatternLimits::default(),
+        }
     }
 
     /// Gives each tag the score 0, as FT.HYBRID does in Redis. An optional tag keeps its score.
@@ -116,7 +135,7 @@ impl Query {
 
     /// Returns a copy without clauses and lists.
     pub(crate) fn bare(&self) -> Query {
-        Query::of(self.root.clone())
+        Query { pattern_limits: self.pattern_limits, ..Query::of(self.root.clone()) }
     }
 
     pub fn has_vectors(&self) -> bool {

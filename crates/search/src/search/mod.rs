@@ -13,7 +13,6 @@ mod terms;
 mod vectors;
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 pub(crate) use self::best::Best;
 use self::documents::Documents;
@@ -26,7 +25,6 @@ use self::score::Formula;
 use self::select::Selector;
 use self::set::Set;
 pub use self::vectors::{Original, VectorReader};
-use crate::definition::Definition;
 use crate::error::QueryError;
 use crate::index::{Index, SegmentVersion, Snapshot};
 use crate::meter::Meter;
@@ -117,6 +115,15 @@ pub struct Hits<'s> {
     pub is_complete: bool,
 }
 
+/// The reasons why a result lacks matches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Warnings {
+    /// The caller has accepted a timeout.
+    pub is_late: bool,
+    /// See [`Snapshot::has_cut_pattern`].
+    pub has_cut_pattern: bool,
+}
+
 struct SegmentView<'s> {
     part: &'s SegmentVersion,
     inverted: &'s Inverted,
@@ -131,7 +138,8 @@ struct Context<'c, 's> {
 impl<'s> Context<'_, 's> {
     fn plan(&self, query: &Query, scorer: Option<Scorer>) -> Result<Step<'s>, QueryError> {
         let nearest = query.nearest().map(|(list, _)| list);
-        Planner::new(self, scorer.is_some_and(Scorer::uses_query), &query.lists).plan_root(&query.root, nearest)
+        Planner::new(self, scorer.is_some_and(Scorer::uses_query), &query.lists, query.pattern_limits)
+            .plan_root(&query.root, nearest)
     }
 
     /// Returns `None` if each score is 0.
@@ -217,15 +225,11 @@ impl Scoring<'_, '_> {
 }
 
 impl Query {
-    /// Returns true if the query matches a document with this row. For KNN, any vector is near enough.
-    pub fn matches(
-        &self,
-        definition: &Arc<Definition>,
-        row: &Row,
-        seed: u64,
-        must_stop: &dyn Fn() -> bool,
-    ) -> Result<bool, QueryError> {
-        let index = Index::new(definition.clone(), 1, seed);
+    /// Returns true if the query matches a document with this row, in the index of `snapshot`. For KNN, any vector is
+    /// near enough.
+    pub fn matches(&self, snapshot: &Snapshot, row: &Row, must_stop: &dyn Fn() -> bool) -> Result<bool, QueryError> {
+        let index =
+            Index::new(snapshot.definition.clone(), 1, snapshot.seed).with_text_settings(snapshot.text_settings);
         let _ = index.put(0, b"", row);
         let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop };
         let (mut query, id) = (self.bare(), index.id_of(0, b"").expect("the document was added"));
@@ -246,7 +250,10 @@ impl Snapshot {
             Context { snapshot: self, segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(must_stop) };
         for part in &self.parts {
             context.meter.spend(part.segment.raw_bytes())?;
-            context.segments.push(SegmentView { part, inverted: part.segment.invert(&self.definition, self.seed) });
+            context.segments.push(SegmentView {
+                part,
+                inverted: part.segment.invert(&self.definition, self.text_settings, self.seed),
+            });
         }
         Ok(context)
     }

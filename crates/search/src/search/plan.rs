@@ -1,14 +1,15 @@
 //! A *plan* is a query whose terms were looked up in each segment.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Context;
 use crate::definition::FieldSet;
 use crate::error::QueryError;
 use crate::place::Circle;
-use crate::query::{Closeness, DocumentList, Kind, Node};
+use crate::query::{Closeness, DocumentList, Kind, Node, PatternLimits};
 use crate::segment::{Postings, Terms};
 use crate::shape::{Relation, Shape};
 use crate::text::Pattern;
@@ -138,13 +139,19 @@ pub struct Planner<'c, 's> {
     context: &'c Context<'c, 's>,
     needs_scores: bool,
     lists: &'c [DocumentList],
+    limits: PatternLimits,
     term_count: usize,
     list_count: usize,
 }
 
 impl<'c, 's> Planner<'c, 's> {
-    pub fn new(context: &'c Context<'c, 's>, needs_scores: bool, lists: &'c [DocumentList]) -> Planner<'c, 's> {
-        Planner { context, needs_scores, lists, term_count: 0, list_count: 0 }
+    pub fn new(
+        context: &'c Context<'c, 's>,
+        needs_scores: bool,
+        lists: &'c [DocumentList],
+        limits: PatternLimits,
+    ) -> Planner<'c, 's> {
+        Planner { context, needs_scores, lists, limits, term_count: 0, list_count: 0 }
     }
 
     /// With `nearest`, only the documents of this list match.
@@ -269,17 +276,21 @@ impl<'c, 's> Planner<'c, 's> {
         pattern: &Pattern,
         fields: FieldSet,
     ) -> Result<StepKind<'s>, QueryError> {
-        let (mut step, mut numbers, prefix) =
-            (TermsStep { is_expansion: true, ..TermsStep::default() }, BTreeMap::new(), pattern.prefix());
+        let (mut step, limits) = (TermsStep { is_expansion: true, ..TermsStep::default() }, self.limits);
+        if pattern.affix().is_some_and(|affix| affix.len() < limits.affix_bytes_min) {
+            return self.finish(step);
+        }
+        let end = limits.terms_max.map(|count| self.first_term_after(count, tag_field, pattern)).transpose()?.flatten();
+        if end.is_some() {
+            self.context.snapshot.has_cut_pattern.store(true, Ordering::Relaxed);
+        }
+        let (mut numbers, prefix) = (BTreeMap::new(), pattern.prefix());
         for (segment, dictionary) in self.dictionaries(tag_field) {
-            let mut candidates = dictionary.with_prefix(&prefix);
-            if tag_field.is_none() {
-                candidates.start = candidates.start.max(dictionary.first_word());
-            }
-            self.context.meter.spend(64)?;
-            for index in candidates {
+            for index in self.candidates(dictionary, tag_field, &prefix)? {
                 let text = dictionary.term(index);
-                if !text.is_empty() && pattern.matches(text, &self.context.meter)? {
+                if end.is_some_and(|end| text >= end) {
+                    break;
+                } else if !text.is_empty() && pattern.matches(text, &self.context.meter)? {
                     let term =
                         numbers.get(text).map_or_else(|| self.add_term(&mut step, fields, 1.0), |term| Ok(*term))?;
                     numbers.insert(text, term);
@@ -290,16 +301,62 @@ impl<'c, 's> Planner<'c, 's> {
         self.finish(step)
     }
 
+    /// Returns the places of the words or tags that begin with `prefix`.
+    fn candidates(
+        &self,
+        dictionary: &Terms,
+        tag_field: Option<usize>,
+        prefix: &[u8],
+    ) -> Result<Range<usize>, QueryError> {
+        self.context.meter.spend(64)?;
+        let Range { start, end } = dictionary.with_prefix(prefix);
+        Ok(if tag_field.is_none() { start.max(dictionary.first_word())..end } else { start..end })
+    }
+
+    /// Returns the matching term that follows the first `count` ones, if there is one. The terms of removed documents do
+    /// not count. So the result does not depend on the time of merges.
+    fn first_term_after(
+        &self,
+        count: usize,
+        tag_field: Option<usize>,
+        pattern: &Pattern,
+    ) -> Result<Option<&'s [u8]>, QueryError> {
+        // A query cannot have more terms. This also limits the memory of `first`.
+        let count = count.min(TERMS_MAX + 1);
+        let (mut first, prefix) = (BTreeSet::new(), pattern.prefix());
+        for (segment, dictionary) in self.dictionaries(tag_field) {
+            for index in self.candidates(dictionary, tag_field, &prefix)? {
+                let text = dictionary.term(index);
+                if first.len() > count && first.last().is_some_and(|last| text >= *last) {
+                    break;
+                } else if !text.is_empty()
+                    && pattern.matches(text, &self.context.meter)?
+                    && self.live_count(segment, dictionary.postings(index))? > 0
+                    && first.insert(text)
+                    && first.len() > count + 1
+                {
+                    first.pop_last();
+                }
+            }
+        }
+        Ok(first.into_iter().nth(count))
+    }
+
+    /// Returns the number of postings whose documents are not removed.
+    fn live_count(&self, segment: usize, postings: Postings<'_>) -> Result<usize, QueryError> {
+        let (removed, mut count) = (&self.context.segments[segment].part.removed, postings.len());
+        if removed.count > 0 {
+            self.context.meter.spend(count)?;
+            postings.for_each(|posting| count -= usize::from(removed.documents.contains(posting.document())));
+        }
+        Ok(count)
+    }
+
     /// Counts only documents that are not removed. So scores do not depend on the time of merges.
     fn finish(&self, mut step: TermsStep<'s>) -> Result<StepKind<'s>, QueryError> {
         step.lists.sort_by_key(|list| list.segment);
         for list in step.lists.iter().filter(|_| self.needs_scores) {
-            let (removed, mut count) = (&self.context.segments[list.segment].part.removed, list.postings.len());
-            if removed.count > 0 {
-                self.context.meter.spend(count)?;
-                list.postings.for_each(|posting| count -= usize::from(removed.documents.contains(posting.document())));
-            }
-            step.terms[list.term].document_count += count;
+            step.terms[list.term].document_count += self.live_count(list.segment, list.postings)?;
         }
         Ok(StepKind::Terms(step))
     }

@@ -125,7 +125,8 @@ impl Snapshot {
                 Wanted::Within(radius) => finder.within(radius, read)?,
                 Wanted::Nearest(count) if matches!(query.root.kind, Kind::All) => finder.nearest(count, read)?,
                 Wanted::Nearest(count) => {
-                    let root = Planner::new(context, false, &lists).plan_root(&query.root, None)?;
+                    let root =
+                        Planner::new(context, false, &lists, query.pattern_limits).plan_root(&query.root, None)?;
                     if let Some(values) = finder.nearest_under_wide_filter(&root, count, read)? {
                         values
                     } else {

@@ -7,13 +7,10 @@ use super::terms::{Interner, Terms, TermsWriter};
 use super::{FieldData, FieldSets, Inverted};
 use crate::definition::{Definition, Field, FieldKind, FieldSet, Sorting, TextOptions};
 use crate::row::{self, RowReader};
-use crate::text::{self, Language, Stemmer};
+use crate::text::{self, Language, Stemmer, TextSettings};
 
-/// Distance between the positions of two strings of a JSON array. So a phrase does not span them.
-const ARRAY_POSITION_GAP: u32 = 100;
-
-pub fn invert(definition: &Definition, rows: &StringsBuilder, seed: u64) -> Inverted {
-    let mut words = WordsBuilder::new(definition, seed);
+pub fn invert(definition: &Definition, settings: TextSettings, rows: &StringsBuilder, seed: u64) -> Inverted {
+    let mut words = WordsBuilder::new(definition, settings, seed);
     let mut fields: Vec<_> = definition.fields.iter().map(|field| FieldBuilder::new(field, seed)).collect();
     let mut payloads = TextsBuilder::default();
     for document in 0..rows.len() as u32 {
@@ -153,6 +150,7 @@ struct WordFacts {
 
 struct WordsBuilder<'a> {
     definition: &'a Definition,
+    settings: TextSettings,
     terms: Interner,
     facts: Vec<WordFacts>,
     occurrences: Vec<Occurrence>,
@@ -164,9 +162,10 @@ struct WordsBuilder<'a> {
 }
 
 impl<'a> WordsBuilder<'a> {
-    fn new(definition: &'a Definition, seed: u64) -> WordsBuilder<'a> {
+    fn new(definition: &'a Definition, settings: TextSettings, seed: u64) -> WordsBuilder<'a> {
         WordsBuilder {
             definition,
+            settings,
             terms: Interner::new(seed),
             facts: Vec::new(),
             occurrences: Vec::new(),
@@ -188,7 +187,9 @@ impl<'a> WordsBuilder<'a> {
     fn add<'v>(&mut self, values: impl Iterator<Item = &'v [u8]>, options: &TextOptions, indexes_empty: bool) {
         let mut buffer = std::mem::take(&mut self.buffer);
         for (index, value) in values.enumerate() {
-            self.position = self.position.saturating_add(if index > 0 { ARRAY_POSITION_GAP - 1 } else { 0 });
+            if index > 0 {
+                self.position = self.position.saturating_add(self.settings.array_position_gap.saturating_sub(1));
+            }
             if value.is_empty() && indexes_empty {
                 self.add_word(b"", options);
             }
@@ -219,7 +220,7 @@ impl<'a> WordsBuilder<'a> {
         if let Some(term) = options.stems.then(|| self.stem(term, word)).flatten() {
             self.occurrences.push(Occurrence { term, frequency: options.stem_frequency(), ..occurrence });
         }
-        if let Some(sound) = options.has_sounds.then(|| text::indexed_sound(word)).flatten() {
+        if let Some(sound) = options.has_sounds.then(|| text::indexed_sound(word, self.settings)).flatten() {
             let term = self.intern(&sound);
             self.occurrences.push(Occurrence { term, ..occurrence });
         }
@@ -230,7 +231,7 @@ impl<'a> WordsBuilder<'a> {
         if let Some((_, stem)) = self.facts[term as usize].stem.filter(|(known, _)| *known == language) {
             return stem;
         }
-        let stem = self.stemmer.indexed_stem(word).map(|stem| self.intern(&stem));
+        let stem = self.stemmer.indexed_stem(word, self.settings).map(|stem| self.intern(&stem));
         self.facts[term as usize].stem = Some((language, stem));
         stem
     }

@@ -21,6 +21,7 @@ pub use self::postings::{PostingRef, Postings, gallop};
 pub use self::terms::Terms;
 use crate::definition::{Definition, FieldSet};
 use crate::row::Row;
+use crate::text::TextSettings;
 
 /// Memory of a document without its key and values.
 const DOCUMENT_BYTES: usize = 16;
@@ -219,11 +220,11 @@ impl Segment {
     }
 
     /// Builds the terms and columns if they are missing, or waits for the thread that builds them.
-    pub fn invert(&self, definition: &Definition, seed: u64) -> &Inverted {
+    pub fn invert(&self, definition: &Definition, settings: TextSettings, seed: u64) -> &Inverted {
         self.inverted.get_or_init(|| {
             // After a panic, the next thread still has the rows.
             let mut rows = self.rows.lock();
-            let inverted = invert::invert(definition, &rows, seed);
+            let inverted = invert::invert(definition, settings, &rows, seed);
             *rows = StringsBuilder::default();
             inverted
         })

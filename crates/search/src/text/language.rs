@@ -7,12 +7,25 @@ use rphonetic::{DoubleMetaphone, Encoder};
 const STEM_MARK: u8 = 0;
 /// The first byte of a *sound*: a code that is equal for words that sound alike.
 pub const SOUND_MARK: u8 = 1;
-/// Shorter words are indexed without a sound.
-const SOUND_BYTES_MIN: usize = 3;
-/// Shorter words are indexed without a stem. The length is in bytes.
-const STEMMED_BYTES_MIN: usize = 4;
 /// No language has longer words, and a stemmer can be slow on them.
 const STEMMED_BYTES_MAX: usize = 256;
+
+/// The settings of a server that decide how an index stores the words of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TextSettings {
+    /// Shorter words are indexed without a stem.
+    pub stemmed_bytes_min: usize,
+    /// Shorter words are indexed without a sound.
+    pub sound_bytes_min: usize,
+    /// Distance between the positions of two strings of a JSON array. So a phrase does not span them.
+    pub array_position_gap: u32,
+}
+
+impl Default for TextSettings {
+    fn default() -> TextSettings {
+        TextSettings { stemmed_bytes_min: 4, sound_bytes_min: 3, array_position_gap: 100 }
+    }
+}
 
 /// The default is the first.
 const LANGUAGES: [(&str, Algorithm); 28] = [
@@ -75,8 +88,8 @@ pub fn marked_sound(word: &[u8]) -> Option<Vec<u8>> {
     (!code.is_empty()).then(|| [&[SOUND_MARK], code.as_bytes()].concat())
 }
 
-pub fn indexed_sound(word: &[u8]) -> Option<Vec<u8>> {
-    (word.len() >= SOUND_BYTES_MIN).then(|| marked_sound(word))?
+pub fn indexed_sound(word: &[u8], settings: TextSettings) -> Option<Vec<u8>> {
+    (word.len() >= settings.sound_bytes_min).then(|| marked_sound(word))?
 }
 
 /// Returns a term for a reply. As in Redis, a stem begins with `+`, and a sound with `<`.
@@ -112,7 +125,7 @@ impl Stemmer {
 
     /// Returns the marked stem to index, or `None` if the word is short or is its own stem. Such a stem needs no entry,
     /// because a query also looks up each stem as a plain word.
-    pub fn indexed_stem(&self, word: &[u8]) -> Option<Vec<u8>> {
-        (word.len() >= STEMMED_BYTES_MIN).then(|| self.marked_stem(word))?.filter(|stem| stem[1..] != *word)
+    pub fn indexed_stem(&self, word: &[u8], settings: TextSettings) -> Option<Vec<u8>> {
+        (word.len() >= settings.stemmed_bytes_min).then(|| self.marked_stem(word))?.filter(|stem| stem[1..] != *word)
     }
 }

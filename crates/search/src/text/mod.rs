@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use icu_segmenter::WordSegmenter;
 
-pub use self::language::{Language, SOUND_MARK, Stemmer, indexed_sound, marked_sound, shown_term};
+pub use self::language::{Language, SOUND_MARK, Stemmer, TextSettings, indexed_sound, marked_sound, shown_term};
 pub use self::pattern::{Pattern, WildcardPart};
 
 /// Returns true if a byte ends a word, unless a backslash is before it.

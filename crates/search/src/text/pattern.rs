@@ -48,6 +48,14 @@ impl Pattern {
         Pattern::Fuzzy(characters(word).into_vec(), distance)
     }
 
+    /// Returns the text of a prefix, a suffix or an infix.
+    pub fn affix(&self) -> Option<&[u8]> {
+        match self {
+            Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text) => Some(text),
+            Pattern::Exact(_) | Pattern::Wildcard(_) | Pattern::Fuzzy(..) => None,
+        }
+    }
+
     /// Returns bytes with which each matching term begins.
     pub fn prefix(&self) -> Vec<u8> {
         match self {

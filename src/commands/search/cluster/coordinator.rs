@@ -120,8 +120,11 @@ impl Rounds<'_, '_> {
             let (mut failure, mut is_building) = (None, false);
             for (node, question, answer) in self.ask(runner, &coverage)? {
                 match answer {
-                    Ok(ShardAnswer::Part { remainder, bytes, is_cut }) => {
-                        has_gap |= is_cut;
+                    Ok(ShardAnswer::Part { remainder, bytes, warnings }) => {
+                        has_gap |= warnings.is_late;
+                        if warnings.has_cut_pattern {
+                            self.deadline.note_cut_pattern();
+                        }
                         coverage.on_answer(&question.assignment, *remainder);
                         parts.push(bytes);
                         continue;

@@ -1,6 +1,6 @@
 //! The question and the answer of FT._SHARD QUERY.
 
-use cairn_search::{Decoder, Encoder, Version};
+use cairn_search::{Decoder, Encoder, Version, Warnings};
 
 use crate::cluster::coverage::{Assignment, Remainder};
 use crate::commands::search::call::Call;
@@ -11,7 +11,8 @@ use crate::config::choices::{Choice, ScorerName};
 use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
-const FORMAT: u64 = 5;
+const FORMAT: u64 = 6;
+const NO_LIMIT: u64 = u64::MAX;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {
@@ -79,6 +80,10 @@ impl Question {
         encoder.number(settings.allows_part.into());
         encoder.bytes(settings.scorer.name().as_bytes());
         encoder.number(settings.tanh_factor);
+        encoder.number(settings.pattern_limits.affix_bytes_min as u64);
+        for limit in [settings.pattern_limits.terms_max, settings.rows_max] {
+            encoder.number(limit.map_or(NO_LIMIT, |limit| limit as u64));
+        }
         encoder.finish()
     }
 
@@ -96,14 +101,21 @@ impl Question {
             call.settings.allows_part = decoder.number()? == 1;
             call.settings.scorer = ScorerName::from_name(str::from_utf8(decoder.bytes()?).ok()?)?;
             call.settings.tanh_factor = decoder.number().filter(|factor| *factor > 0)?;
+            call.settings.pattern_limits.affix_bytes_min = decoder.number()? as usize;
+            for limit in [&mut call.settings.pattern_limits.terms_max, &mut call.settings.rows_max] {
+                *limit = Some(decoder.number()?).filter(|limit| *limit != NO_LIMIT).map(|limit| limit as usize);
+            }
             Some(Question { subject, assignment })
         })
     }
 }
 
 pub(super) enum ShardAnswer {
-    /// `is_cut` is true if the part lacks matches because of a timeout.
-    Part { remainder: Box<Remainder>, bytes: Vec<u8>, is_cut: bool },
+    Part {
+        remainder: Box<Remainder>,
+        bytes: Vec<u8>,
+        warnings: Warnings,
+    },
     /// The node serves none of the slots now.
     NotServed,
     /// The index still lacks keys.
@@ -116,11 +128,12 @@ impl ShardAnswer {
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
         match self {
-            ShardAnswer::Part { remainder, bytes, is_cut } => {
+            ShardAnswer::Part { remainder, bytes, warnings } => {
                 encoder.number(0);
                 remainder.encode(&mut encoder);
                 encoder.bytes(bytes);
-                encoder.number((*is_cut).into());
+                encoder.number(warnings.is_late.into());
+                encoder.number(warnings.has_cut_pattern.into());
             }
             ShardAnswer::NotServed => encoder.number(1),
             ShardAnswer::Building => encoder.number(2),
@@ -134,7 +147,7 @@ impl ShardAnswer {
             0 => Some(ShardAnswer::Part {
                 remainder: Box::new(Remainder::decode(decoder)?),
                 bytes: decoder.bytes()?.to_vec(),
-                is_cut: decoder.number()? == 1,
+                warnings: Warnings { is_late: decoder.number()? == 1, has_cut_pattern: decoder.number()? == 1 },
             }),
             1 => Some(ShardAnswer::NotServed),
             2 => Some(ShardAnswer::Building),

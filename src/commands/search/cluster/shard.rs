@@ -169,7 +169,11 @@ pub(super) fn answer(
             Subject::Series(subject) => match series::shard_part(call, *subject, runner, args, (&layout, asked)) {
                 Err(Stop::Outdated) => continue,
                 outcome => {
-                    return outcome.map(|(bytes, remainder)| ShardAnswer::Part { remainder, bytes, is_cut: false });
+                    return outcome.map(|(bytes, remainder)| ShardAnswer::Part {
+                        remainder,
+                        bytes,
+                        warnings: deadline.warnings(),
+                    });
                 }
             },
         };
@@ -204,7 +208,7 @@ pub(super) fn answer(
             outcome => {
                 let (bytes, remainder) = outcome?;
                 let remainder = remainder.expect("it has an assignment");
-                return Ok(ShardAnswer::Part { remainder, bytes, is_cut: deadline.is_cut() });
+                return Ok(ShardAnswer::Part { remainder, bytes, warnings: deadline.warnings() });
             }
         }
     }

@@ -70,7 +70,7 @@ fn a_damaged_message_causes_no_panic() {
     let question = Question { subject: Subject::Index(index), assignment };
     let messages = [
         question.encode(&call()),
-        ShardAnswer::Part { remainder: Box::default(), bytes: b"part".to_vec(), is_cut: true }.encode(),
+        ShardAnswer::Part { remainder: Box::default(), bytes: b"part".to_vec(), warnings: Default::default() }.encode(),
         State::default().encode(),
         Report::encode(&Definitions::default(), 0, None, Default::default()),
     ];

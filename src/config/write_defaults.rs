@@ -1,0 +1,44 @@
+//! *Write defaults* are the directives that decide what a write stores, such as the size of a new Bloom filter.
+//!
+//! Cairn puts their values into its effects. Redis replicates such a write as the client has sent it. So its replica
+//! needs the values of the primary to store the same.
+
+use std::path::PathBuf;
+
+use super::directive::{Directive, ParseState, WRITE_DEFAULT};
+use super::live::assign_value;
+use super::table::{Config, DIRECTIVES};
+
+pub fn directives() -> impl Iterator<Item = &'static Directive> {
+    DIRECTIVES.iter().filter(|directive| directive.has_flag(WRITE_DEFAULT))
+}
+
+/// Returns `own` with the write defaults in `words`, in which names and values alternate. Skips other names, and values
+/// that are invalid here.
+pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
+    let mut state = ParseState { from_file: false, has_save_line: false, base_directory: PathBuf::new() };
+    let mut config = own.clone();
+    for [name, value] in words.as_chunks().0 {
+        let Some(directive) = directives().find(|directive| directive.name.as_bytes() == name) else { continue };
+        let mut changed = config.clone();
+        match assign_value(directive, &mut changed, value, &mut state) {
+            Ok(()) => config = changed,
+            Err(reason) => tracing::warn!("The {} of the primary cannot be used: {reason}", directive.name),
+        }
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_valid_write_defaults_are_replaced() {
+        let words = "bf-initial-size 7 port 1 cf-bucket-size 0 ts-duplicate-policy sum bf-error-rate";
+        let config = replace(&Config::default(), &words.split(' ').map(Vec::from).collect::<Vec<_>>());
+        let changed = DIRECTIVES.iter().filter(|directive| directive.differs(&config, &Config::default()));
+        let changed: Vec<_> = changed.map(|directive| (directive.name, directive.value_text(&config))).collect();
+        assert_eq!(changed, [("bf-initial-size", "7".into()), ("ts-duplicate-policy", "sum".into())]);
+    }
+}

@@ -1,0 +1,63 @@
+//! A replica of Redis 8 stores new filters and time series with the directives of its primary.
+//! `tests/modules/whole_moves.py` tests the same with the real modules.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+
+use super::{OPTIONS, follow};
+use crate::replication::wait_for_link;
+use crate::support::{Reply, Server, check};
+
+fn encode(line: &str) -> String {
+    let words: Vec<String> = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
+}
+
+/// Answers a handshake as Redis 8 does, and sends `snapshot`. Returns the socket for the stream.
+fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: &[u8]) -> TcpStream {
+    let (mut socket, _) = listener.accept().expect("the connection of the replica");
+    for line in BufReader::new(socket.try_clone().expect("clone the socket")).lines() {
+        let reply = match line.expect("a line of the handshake").as_str() {
+            "PING" => "+PONG\r\n".into(),
+            "listening-port" | "psync2" | "rdb-channel" => "+OK\r\n".into(),
+            "version" | "history" | "INFO" => "-ERR unknown\r\n".into(),
+            "CONFIG" => encode(directives),
+            "PSYNC" => break,
+            _ => continue,
+        };
+        socket.write_all(reply.as_bytes()).expect("send a reply");
+    }
+    write!(socket, "+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()).expect("offer a full sync");
+    socket.write_all(snapshot).expect("send the snapshot");
+    socket
+}
+
+#[test]
+fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let replica = Server::start_with(&[OPTIONS, &["--bf-expansion-factor", "0"]].concat());
+    let chained = Server::start_with(OPTIONS);
+    let mut client = replica.client();
+    check(&mut client, &format!("SAVE\nREPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
+    let directives = "bf-initial-size 2 bf-expansion-factor 3 cf-bucket-size 4 ts-duplicate-policy sum \
+                      ts-compaction-policy max:1s:0";
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    let mut stream = accept_as_redis_8(&listener, directives, &snapshot);
+    wait_for_link(&mut client);
+    follow(&mut chained.client(), &replica);
+    wait_for_link(&mut chained.client());
+    let writes = ["BF.MADD bloom a b c", "CF.ADD cuckoo a", "TS.ADD series 1 2", "TS.ADD series 1 3", "SET done 1"];
+    stream.write_all(writes.map(encode).concat().as_bytes()).expect("send the stream");
+    let conversation = r#"
+        BF.INFO bloom CAPACITY  => [:8]
+        CF.INFO cuckoo          => [_ _ _ _ _ _ _ _ _ _ _ :4 _ _ _ _]
+        TS.GET series           => [:1 +5]
+        EXISTS series_MAX_1000  => :1
+    "#;
+    for server in [&replica, &chained] {
+        server.client().wait_for("EXISTS done", &Reply::Integer(1));
+        check(&mut server.client(), conversation);
+    }
+    check(&mut client, "REPLICAOF NO ONE\nBF.ADD own a\nBF.INFO own EXPANSION => [nil]");
+}
