@@ -1,4 +1,13 @@
-//! The rows for the directives of the built-in modules. They are a part of the table in `table.rs`, and use its names.
+//! The rows for the directives of the built-in modules. `table.rs` expands this macro, so the rows use the imports and
+//! constants of that file.
+
+use super::directive::Support::{self, NoEffect};
+
+pub(super) const OWN_SEARCH_THREADS: Support = NoEffect("Queries and indexes start threads as they need them.");
+pub(super) const NO_SEARCH_GC: Support = NoEffect("Background merges free the memory of removed documents.");
+pub(super) const OWN_INDEXES: Support = NoEffect("Cairn builds and reads its indexes in another way.");
+pub(super) const OWN_SHARD_LINKS: Support =
+    NoEffect("A node connects to a shard when a query needs it. search-timeout limits the wait.");
 
 /// Creates the table from the given sections, followed by the sections of the modules.
 macro_rules! with_module_sections { ($($sections:tt)*) => { directives! {
@@ -20,24 +29,31 @@ section "Indexes" {
     /// Limit for the offset plus the count of LIMIT in FT.SEARCH.
     search_max_search_results: usize = 1_000_000, "search-max-search-results", Integer(0, LONG_MAX), [MUTABLE],
         Supported;
-    /// Limit for the count of LIMIT in FT.AGGREGATE, and for the rows after SORTBY or in a reply without a cursor.
-    search_max_aggregate_results: usize = i64::MAX as usize, "search-max-aggregate-results", Integer(0, LONG_MAX),
-        [MUTABLE], Supported;
+    /// Maximum number of rows in FT.AGGREGATE. A larger LIMIT is an error. SORTBY keeps at most this many rows, and so
+    /// does a reply without a cursor.
+    search_max_aggregate_results: usize = NO_LIMIT, "search-max-aggregate-results", Integer(0, LONG_MAX), [MUTABLE],
+        Supported;
     /// A prefix, suffix or infix with fewer bytes matches nothing. Redis has 2.
     search_min_prefix: usize = 1, "search-min-prefix", Integer(1, LONG_MAX), [MUTABLE], Supported;
-    /// A pattern or a fuzzy word stands only for this many words of each shard, the first ones in the order of their
-    /// bytes. Only RESP3 has a warning for this. Redis has 200.
-    search_max_prefix_expansions: usize = i64::MAX as usize, "search-max-prefix-expansions", Integer(1, LONG_MAX),
+    /// Maximum number of words that a pattern or a fuzzy word matches on each shard. The first words in byte order are
+    /// used. Only RESP3 has a warning for this. Redis has 200.
+    search_max_prefix_expansions: usize = NO_LIMIT, "search-max-prefix-expansions", Integer(1, LONG_MAX), [MUTABLE],
+        Supported;
+    /// A word with fewer bytes is indexed without its stem. A change affects an index only after FT.CREATE, FT.ALTER or
+    /// a load of the data set.
+    search_min_stem_len: usize = TextSettings::default().stemmed_bytes_min, "search-min-stem-len", Integer(2, UINT_MAX),
         [MUTABLE], Supported;
-    /// A word with fewer bytes is indexed without its stem. An index takes the value at FT.CREATE, at FT.ALTER and when
-    /// the data set is loaded.
-    search_min_stem_len: usize = 4, "search-min-stem-len", Integer(2, UINT_MAX), [MUTABLE], Supported;
-    /// A word with fewer bytes is indexed without its sound. An index takes the value as it takes search-min-stem-len.
-    search_min_phonetic_term_len: usize = 3, "search-min-phonetic-term-len", Integer(1, LONG_MAX), [MUTABLE], Supported;
-    /// The distance between two strings of a JSON array, in words. Only a SLOP near this distance spans both.
-    search_multi_text_slop: u32 = 100, "search-multi-text-slop", Integer(1, UINT_MAX), [], Supported;
+    /// A word with fewer bytes is indexed without its phonetic code. A change affects an index only after FT.CREATE,
+    /// FT.ALTER or a load of the data set.
+    search_min_phonetic_term_len: usize = TextSettings::default().sound_bytes_min, "search-min-phonetic-term-len",
+        Integer(1, LONG_MAX), [MUTABLE], Supported;
+    /// The distance between two strings of a JSON array, in words. A query matches across two strings only if its SLOP
+    /// is about this distance or more.
+    search_multi_text_slop: u32 = TextSettings::default().array_position_gap, "search-multi-text-slop",
+        Integer(1, UINT_MAX), [], Supported;
     /// With `fail`, queries get an error while memory is above maxmemory. With the other values, they run as usual.
-    search_on_oom: OnFullMemory = OnFullMemory::Return, "search-on-oom", Enum(OnFullMemory::NAMES), [MUTABLE], Supported;
+    search_on_oom: OnFullMemory = OnFullMemory::Return, "search-on-oom", Enum(OnFullMemory::NAMES), [MUTABLE],
+        Supported;
     /// With `return`, FT.SEARCH and FT.AGGREGATE reply with a part of their results after the timeout, or if a shard
     /// does not answer. Only RESP3 has a warning for this. The default of Redis is `return`.
     search_on_timeout: OnTimeout = OnTimeout::Fail, "search-on-timeout", Enum(OnTimeout::NAMES), [MUTABLE], Supported;
@@ -62,7 +78,7 @@ section "Indexes" {
     /// Milliseconds to wait for all shards after a change of the cluster.
     search_topology_validation_timeout: u64 = 30_000, "search-topology-validation-timeout", Integer(0, LONG_MAX),
         [MUTABLE], OWN_SHARD_LINKS;
-    /// Number of waiting answers at which a cursor asks the shards for more.
+    /// A cursor asks the shards for more rows when this many replies are left.
     search_cursor_reply_threshold: u64 = 1, "search-cursor-reply-threshold", Integer(1, LONG_MAX), [MUTABLE],
         NoEffect("A cursor gets all its rows at once.");
     /// Never free the memory of removed documents.
@@ -82,7 +98,7 @@ section "Indexes" {
         NO_SEARCH_GC;
     /// Steps of a background scan between two pauses.
     search_bg_index_sleep_gap: u64 = 100, "search-bg-index-sleep-gap", Integer(1, UINT_MAX), [], OWN_INDEXES;
-    /// Microseconds of such a pause.
+    /// Length of each pause of a background scan, in microseconds.
     search_bg_index_sleep_duration_us: u64 = 1, "search-bg-index-sleep-duration-us", Integer(1, 999_999), [MUTABLE],
         OWN_INDEXES;
     /// Indexed values between two pauses while a data set is loaded.
@@ -94,9 +110,9 @@ section "Indexes" {
     search_no_mem_pools: bool = false, "search-no-mem-pools", Bool, [], OWN_INDEXES;
     /// Store the ids of documents without compression.
     search_raw_docid_encoding: bool = false, "search-raw-docid-encoding", Bool, [], OWN_INDEXES;
-    /// Number of alternatives from which a union uses a heap.
+    /// A union with at least this many parts uses a heap.
     search_union_iterator_heap: u64 = 20, "search-union-iterator-heap", Integer(1, LONG_MAX), [MUTABLE], OWN_INDEXES;
-    /// Number of vectors that can wait for their graph.
+    /// Maximum number of vectors that wait for insertion into an HNSW graph.
     search_tiered_hnsw_buffer_limit: u64 = 1024, "search-tiered-hnsw-buffer-limit", Integer(0, LONG_MAX), [],
         OWN_INDEXES;
     /// Limit for one growth step of a vector index, in bytes.

@@ -12,6 +12,9 @@ pub struct Module {
     pub arguments: &'static [(&'static str, &'static str)],
 }
 
+/// The highest value of a limit of the search module. It means that there is no limit.
+pub const NO_LIMIT: usize = i64::MAX as usize;
+
 pub const JSON: Module =
     Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"], arguments: &[] };
 pub const SEARCH: Module = Module {

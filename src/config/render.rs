@@ -151,7 +151,8 @@ pub fn render_directives_page() -> String {
         .collect();
     let mut out = format!(
         "# Directives\n\n\
-         This page is generated from the table in `src/config/`. Cairn knows all directives of Redis 8.8 and Valkey 9.1. \
+         This page is generated from the table in `src/config/`. \
+         Cairn knows all directives of Redis 8.8 and Valkey 9.1. \
          Their stock files start Cairn without changes.\n\n\
          `config/cairn.conf` describes the directives. {supported} of them work. The following {} have no effect: \
          Cairn accepts them, and CONFIG GET shows them. At the start, the server logs a warning for each of them that \

@@ -7,12 +7,15 @@
 
 use std::path::PathBuf;
 
+use cairn_search::TextSettings;
+
 use super::byte_string::ByteString;
 use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
 use super::directive::Support::{NoEffect, Supported};
 use super::directive::*;
-use super::module_table::with_module_sections;
+use super::module_table::*;
+use super::modules::NO_LIMIT;
 use super::slot_metrics::SlotMetrics;
 use super::special_values::*;
 use super::value::DirectiveValue;
@@ -42,10 +45,6 @@ const ONE_SYNC_CONNECTION: Support =
     NoEffect("A full sync uses one connection, and the primary keeps the changes meanwhile.");
 const OWN_HANDOVER: Support = NoEffect("A handover begins when the target has caught up, and fails after 5 seconds.");
 const FIXED_MOVE_LOG: Support = NoEffect("A node remembers its last 1,000 moves.");
-const OWN_SEARCH_THREADS: Support = NoEffect("Queries and indexes start threads as they need them.");
-const NO_SEARCH_GC: Support = NoEffect("Background merges free the memory of removed documents.");
-const OWN_INDEXES: Support = NoEffect("Cairn builds and reads its indexes in another way.");
-const OWN_SHARD_LINKS: Support = NoEffect("A node connects to a shard when a query needs it, within search-timeout.");
 
 fn string<T: From<&'static str>>(value: &'static str) -> T {
     value.into()

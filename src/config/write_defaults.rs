@@ -1,7 +1,7 @@
 //! *Write defaults* are the directives that decide what a write stores, such as the size of a new Bloom filter.
 //!
-//! Cairn puts their values into its effects. Redis replicates such a write as the client has sent it. So its replica
-//! needs the values of the primary to store the same.
+//! Cairn puts their values into its effects. Redis replicates such a write as the client has sent it. So a replica
+//! needs the values of the primary to store the same data.
 
 use std::path::PathBuf;
 
@@ -13,8 +13,8 @@ pub fn directives() -> impl Iterator<Item = &'static Directive> {
     DIRECTIVES.iter().filter(|directive| directive.has_flag(WRITE_DEFAULT))
 }
 
-/// Returns `own` with the write defaults in `words`, in which names and values alternate. Skips other names, and values
-/// that are invalid here.
+/// Returns a copy of `own` with the values from `words`, which has pairs of name and value. Skips other directives and
+/// invalid values.
 pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
     let mut state = ParseState { from_file: false, has_save_line: false, base_directory: PathBuf::new() };
     let mut config = own.clone();

@@ -58,7 +58,7 @@ impl<'a> Cx<'a> {
         self.worker.config()
     }
 
-    /// Reads the directives that decide what a write stores. A write of the primary uses those of the primary.
+    /// Calls `read` with the write defaults. A command from the primary gets the values of the primary.
     #[inline]
     pub fn write_defaults<R>(&self, read: impl FnOnce(&Config) -> R) -> R {
         let of_primary = self.session.relay_buffer.as_ref().and_then(|_| self.engine().write_defaults_of_primary());

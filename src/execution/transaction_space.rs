@@ -1,10 +1,10 @@
 //! Makes sure that the log has space for a whole transaction, before its first command runs.
 //!
 //! EXEC reserves space for the queued requests. But some commands write much more than their requests. On a full disk,
-//! such a command would fail alone, and the others would run. For example, COPY would fail, and DEL would then remove the
-//! only copy.
+//! such a command would fail alone, and the others would run. For example, COPY would fail, and DEL would then remove
+//! the only copy.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use super::context::{CommandResult, Cx};
 use super::effects::log_stopped_error;
@@ -14,11 +14,16 @@ use super::registry::Command;
 use super::spec::{COPIES_VALUE, STORES_RESULT, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::engine::clients::session::Transaction;
+use crate::log::journal_health::JournalState;
 use crate::log::record;
+use crate::resp::ReplyError;
 use crate::store::series::series_of;
-use crate::store::{DbIndex, EntryRef, ValueType};
+use crate::store::{EntryRef, ValueType};
 use crate::types::rebuild::emit_rebuild_commands;
 use crate::types::series::rule_log_bytes;
+
+/// The log space of a value is rarely more than this many times its memory. Compressed values come closest.
+const LOG_BYTES_PER_MEMORY_BYTE: usize = 16;
 
 /// Returns the log space for a value, or an estimate of it.
 type Measure = fn(EntryRef<'_>) -> usize;
@@ -32,14 +37,16 @@ pub(super) fn prepare_log_space(cx: &mut Cx<'_>, transaction: &Transaction) -> C
     check_space_for_copies(cx, transaction)
 }
 
-/// A rule of a time series writes a key that the command does not name. Reserves the space for one change by each rule.
+/// Reserves space for one change by each rule of a time series. A rule writes a key that the command does not name.
 fn reserve_for_rules(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
-    let of_rules: Measure =
-        |entry| if entry.has_type(ValueType::TimeSeries) { rule_log_bytes(series_of(entry)) } else { 0 };
+    let of_rules =
+        |entry: EntryRef<'_>| entry.has_type(ValueType::TimeSeries).then(|| rule_log_bytes(series_of(entry)));
     let is_wanted = |command: &Command| command.usually_follows_links() && command.has(WRITE);
     let mut bytes = 0;
     for_each_request(cx, transaction, is_wanted, |cx, command, args| {
-        bytes += command.key_positions.indexes(args.len()).map(|at| measure_key(cx, args[at], of_rules)).sum::<usize>();
+        for at in command.key_positions.indexes(args.len()) {
+            bytes += find(cx, args[at]).and_then(of_rules).unwrap_or(0);
+        }
     });
     match bytes {
         0 => Ok(()),
@@ -47,15 +54,20 @@ fn reserve_for_rules(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResul
     }
 }
 
-/// Usually the disk has plenty of space. Then an estimate is enough, and nothing is allocated: a result can be much
-/// smaller than its sources. Otherwise, this encodes the values to learn their sizes.
+/// Fails if the log lacks space for copies and stored results. First compares an estimate with the free space. If the
+/// estimate does not fit, encodes the values to get their sizes. This takes about as long as the commands themselves.
 fn check_space_for_copies(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
-    let Some(estimate) = copied_bytes(cx, transaction, |entry| entry.memory_bytes()) else { return Ok(()) };
-    if cx.keyspace.pending_effects.has_log_space(estimate) {
-        return Ok(());
+    let measures: [Measure; 2] = [|entry| LOG_BYTES_PER_MEMORY_BYTE * entry.memory_bytes(), rebuild_bytes];
+    let fits = |measure| match copied_bytes(cx, transaction, measure) {
+        None => true,
+        // Earlier commands of the transaction can make the sources larger.
+        Some(bytes) => cx.keyspace.pending_effects.has_log_space(bytes + transaction.queue_bytes),
+    };
+    if measures.into_iter().any(fits) {
+        Ok(())
+    } else {
+        Err(ReplyError::log_write_error(JournalState::Full.stop_reason()))
     }
-    let bytes = copied_bytes(cx, transaction, rebuild_bytes).expect("the transaction copies a key");
-    cx.keyspace.pending_effects.allocate_log_space(bytes).map_err(|_| log_stopped_error(cx))
 }
 
 fn rebuild_bytes(entry: EntryRef<'_>) -> usize {
@@ -64,70 +76,57 @@ fn rebuild_bytes(entry: EntryRef<'_>) -> usize {
     bytes
 }
 
-/// Returns the log space for the values that a transaction copies or computes, or `None` if there are none.
+/// What is known about the value of a key.
+#[derive(Clone, Copy, Default)]
+struct Value {
+    log_bytes: usize,
+    /// The log can need the whole value of a time series even for a copy within its slot, because of its rules.
+    is_series: bool,
+}
+
+/// Returns the log space for the values that a transaction copies or computes, or `None` if the log needs no value.
 fn copied_bytes(cx: &mut Cx<'_>, transaction: &Transaction, measure: Measure) -> Option<usize> {
-    let mut copies = Copies::default();
+    // The values that earlier commands have stored, by the name of the key. The database does not count, because a
+    // command can store a value in another one.
+    let (mut stored, mut total) = (HashMap::<&[u8], Value>::new(), None);
     let is_wanted = |command: &Command| command.has(COPIES_VALUE | STORES_RESULT);
     for_each_request(cx, transaction, is_wanted, |cx, command, args| {
-        let (db, mut found) = (cx.keyspace.db, KeyRefs::new());
-        if keys::find_keys(command, args, &mut found).is_err() {
-            return;
-        }
-        let with = |flags: KeyFlags| {
-            found.iter().filter(move |key| key.flags & flags != 0).map(|key| (db, args[key.index as usize]))
+        let Some((sources, target)) = sources_and_target(cx, command, args) else { return };
+        let value_of = |key: &&[u8]| {
+            let new = |entry| Value { log_bytes: measure(entry), is_series: entry.has_type(ValueType::TimeSeries) };
+            let found = find(cx, key).map(new);
+            found.into_iter().chain(stored.get(key).copied()).max_by_key(|value| value.log_bytes).unwrap_or_default()
         };
-        let Some(target) = with(UPDATE | INSERT).next() else { return };
-        for source in with(ACCESS) {
-            copies.sizes.entry(source).or_insert_with(|| measure_key(cx, source.1, measure));
+        let values: Vec<Value> = sources.iter().map(value_of).collect();
+        let Some(largest) = values.iter().copied().max_by_key(|value| value.log_bytes) else { return };
+        let stays_in_slot = command.has(COPIES_VALUE) && SlotId::of_key(sources[0]) == SlotId::of_key(target);
+        if !stays_in_slot || largest.is_series && sources[0] != target {
+            *total.get_or_insert(0) += values.iter().map(|value| value.log_bytes).sum::<usize>();
         }
-        match with(ACCESS).next() {
-            Some(source) if command.has(COPIES_VALUE) => copies.add_copy(source, target),
-            _ => copies.add_result(with(ACCESS), target),
-        }
+        // With the sum, a chain of unions with equal members would give far too high a total.
+        stored.insert(target, largest);
     });
-    // Earlier commands of the transaction can make the sources larger.
-    copies.log_bytes.map(|bytes| bytes + transaction.queue_bytes)
+    total
 }
 
-type Key<'t> = (DbIndex, &'t [u8]);
-
-/// Follows the sizes of keys through the commands of a transaction.
-#[derive(Default)]
-struct Copies<'t> {
-    sizes: HashMap<Key<'t>, usize>,
-    /// The sources and targets of results.
-    counted: HashSet<Key<'t>>,
-    /// The sum of the sizes of these sources.
-    counted_bytes: usize,
-    /// `None` until the log needs a value.
-    log_bytes: Option<usize>,
-}
-
-impl<'t> Copies<'t> {
-    /// Within one slot, the log needs only the command.
-    fn add_copy(&mut self, source: Key<'t>, target: Key<'t>) {
-        let size = self.sizes[&source];
-        self.sizes.insert(target, size);
-        if SlotId::of_key(source.1) != SlotId::of_key(target.1) {
-            *self.log_bytes.get_or_insert(0) += size;
+/// Returns the keys whose sizes limit the size of the stored value, and the key that gets this value. Returns `None` if
+/// the call stores nothing.
+fn sources_and_target<'t>(cx: &mut Cx<'_>, command: &Command, args: &[&'t [u8]]) -> Option<(Vec<&'t [u8]>, &'t [u8])> {
+    let mut found = KeyRefs::new();
+    keys::find_keys(command, args, &mut found).ok()?;
+    let with =
+        |flags: KeyFlags| found.iter().filter(move |key| key.flags & flags != 0).map(|key| args[key.index as usize]);
+    let sources = match command.full_name.as_str() {
+        "sdiffstore" | "zdiffstore" => with(ACCESS).take(1).collect(),
+        "sinterstore" | "zinterstore" => {
+            with(ACCESS).min_by_key(|key| find(cx, key).map_or(0, EntryRef::memory_bytes)).into_iter().collect()
         }
-    }
-
-    /// A source counts once for all results. Otherwise many small parts of one large key would seem to fill any disk.
-    fn add_result(&mut self, sources: impl Iterator<Item = Key<'t>>, target: Key<'t>) {
-        let mut size = 0;
-        for source in sources {
-            let added = if self.counted.insert(source) { self.sizes[&source] } else { 0 };
-            self.counted_bytes += added;
-            *self.log_bytes.get_or_insert(0) += added;
-            size += self.sizes[&source];
-        }
-        self.sizes.insert(target, size.min(self.counted_bytes));
-        self.counted.insert(target);
-    }
+        _ => with(ACCESS).collect(),
+    };
+    Some((sources, with(UPDATE | INSERT).next()?))
 }
 
-/// Calls `visit` for each wanted request, with the database selected in which it will run.
+/// Calls `visit` for each wanted request. Selects the database of the request first.
 fn for_each_request<'t>(
     cx: &mut Cx<'_>,
     transaction: &'t Transaction,
@@ -146,8 +145,8 @@ fn for_each_request<'t>(
     cx.keyspace.db = selected;
 }
 
-fn measure_key(cx: &mut Cx<'_>, key: &[u8], measure: Measure) -> usize {
+fn find<'c>(cx: &'c mut Cx<'_>, key: &[u8]) -> Option<EntryRef<'c>> {
     // If the transaction needs all slots, it locks each slot at its first use. This call is such a use.
     cx.keyspace.slots.slot(SlotId::of_key(key));
-    cx.keyspace.found_entry(key).map_or(0, measure)
+    cx.keyspace.found_entry(key)
 }

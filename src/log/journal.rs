@@ -271,7 +271,8 @@ impl Journal {
         if self.core.health.has_failed() { Err(JournalError::Failed) } else { self.reserve_space(lane, bytes) }
     }
 
-    /// Returns true if the disk has space for records of `bytes` bytes, and for their checkpoint. Allocates nothing.
+    /// Returns true if the disk has space for records of `bytes` bytes, and for their checkpoint. Reserves nothing,
+    /// but deletes the spare files if space is short.
     pub fn has_space(&self, lane: usize, bytes: usize) -> bool {
         self.core.check_space_for_large_change(lane, bytes).is_ok()
     }

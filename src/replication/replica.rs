@@ -20,7 +20,8 @@
 //! accepts `version` is Valkey. Otherwise, a server that accepts `rdb-channel` is Redis 8, and a server that refuses it
 //! is an older Redis. `rdb-channel 0` changes nothing on the primary.
 //!
-//! Each reply is one line, except the reply to INFO and the array of write defaults. Empty lines only show that the primary is alive.
+//! Each reply is one line, except the reply to INFO and the array of write defaults.
+//! Empty lines only show that the primary is alive.
 
 use std::collections::VecDeque;
 
@@ -43,6 +44,7 @@ use crate::config::write_defaults;
 use crate::resp::write_command;
 
 const LINE_END_BYTES: usize = 2;
+const NULL_LINE: &[u8] = b"$-1";
 /// Valkey version that this replica announces. A Valkey primary sends hashes with field expiries only to replicas of
 /// version 9 or later.
 pub const VALKEY_VERSION: &str = "9.0.0";
@@ -97,10 +99,11 @@ enum HandshakeStep {
     Capabilities,
     Version,
     RdbChannel,
-    /// The first line of an array. Errors are ignored, because the user of the replica may not have the permission.
+    /// The first line of an array. An error does not end the handshake, because the user may lack the permission.
     WriteDefaults,
-    /// The two lines of an element of this array.
+    /// The length line of an element of this array.
     WriteDefaultLength,
+    /// The content of this element.
     WriteDefaultWord,
     CopySlots,
     /// After an error, the replica tries INFO.
@@ -152,7 +155,7 @@ pub struct Handshake {
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
     json_dialect: Option<Dialect>,
-    write_defaults: Vec<Vec<u8>>,
+    write_defaults: Result<Vec<Vec<u8>>, String>,
 }
 
 fn to_text(line: &[u8]) -> String {
@@ -176,7 +179,7 @@ impl Handshake {
                 rewind_plan: None,
                 is_primary_identified,
                 json_dialect: None,
-                write_defaults: Vec::new(),
+                write_defaults: Ok(Vec::new()),
             },
             ping,
         )
@@ -193,10 +196,10 @@ impl Handshake {
         self.json_dialect.unwrap_or(Dialect::Unknown)
     }
 
-    /// Returns the write defaults for the stream. Names and values alternate. The list is empty if they are unknown, or
-    /// if the stream needs none.
-    pub fn write_defaults(&self) -> &[Vec<u8>] {
-        &self.write_defaults
+    /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if the stream needs none.
+    /// The error is the reply of a primary that has refused the question.
+    pub fn write_defaults(&self) -> Result<&[Vec<u8>], &String> {
+        self.write_defaults.as_deref()
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
@@ -254,6 +257,7 @@ impl Handshake {
                 let names = write_defaults::directives().map(|directive| directive.name);
                 return Ok(self.ask_for_write_defaults(&["CONFIG", "GET"].into_iter().chain(names).collect::<Vec<_>>()));
             }
+            HandshakeStep::WriteDefaults if is_error => self.write_defaults = Err(to_text(line)),
             HandshakeStep::WriteDefaults => {
                 let count = line.strip_prefix(b"*").and_then(parse_u64).unwrap_or(0);
                 if count > 2 * write_defaults::directives().count() as u64 {
@@ -261,12 +265,13 @@ impl Handshake {
                 }
                 (0..count).for_each(|_| self.pending_steps.push_front(HandshakeStep::WriteDefaultLength));
             }
-            HandshakeStep::WriteDefaultLength if line.strip_prefix(b"$").and_then(parse_u64).is_some() => {
+            HandshakeStep::WriteDefaultLength if line != NULL_LINE => {
                 self.pending_steps.push_front(HandshakeStep::WriteDefaultWord)
             }
-            // A value that is not set.
-            HandshakeStep::WriteDefaultLength => self.write_defaults.push(Vec::new()),
-            HandshakeStep::WriteDefaultWord => self.write_defaults.push(line.to_vec()),
+            HandshakeStep::WriteDefaultLength | HandshakeStep::WriteDefaultWord => {
+                let word = if step == HandshakeStep::WriteDefaultWord { line } else { b"" };
+                self.write_defaults.as_mut().expect("the reply is an array").push(word.to_vec());
+            }
             HandshakeStep::History if is_error && self.info.copy_slots.is_none() => {
                 let mut command = Vec::new();
                 write_command(&mut command, &["INFO", "replication"]);
@@ -520,9 +525,9 @@ mod tests {
         let array = ["*4", "$20", "ts-compaction-policy", "$0", "", "$15", "bf-initial-size", "$1", "7"];
         let words = ["ts-compaction-policy", "", "bf-initial-size", "7"];
         for (replies, question, answer, expected) in [
-            (&["+OK", "-ERR what", "+OK"][..], "CONFIG GET bf-error-rate ", &array[..], &words[..]),
-            (&["+OK", "-ERR what", "+OK"], "CONFIG GET bf-error-rate ", &["-NOPERM no"], &[]),
-            (&["+OK redis8", "+OK"], "REPLCONF write-defaults ?", &array, &words),
+            (&["+OK", "-ERR what", "+OK"][..], "CONFIG GET bf-error-rate ", &array[..], Some(&words[..])),
+            (&["+OK", "-ERR what", "+OK"], "CONFIG GET bf-error-rate ", &["-NOPERM no"], None),
+            (&["+OK redis8", "+OK"], "REPLCONF write-defaults ?", &array, Some(&words)),
         ] {
             let lines = [&["+PONG", "+OK"], replies, answer].concat();
             let sent = run_handshake(replica_info(), &lines);
@@ -530,7 +535,8 @@ mod tests {
             assert_eq!(sent.iter().position(|command| command.starts_with("PSYNC")), Some(lines.len()), "{sent:?}");
             let (mut handshake, _) = Handshake::start(replica_info());
             lines.iter().for_each(|line| drop(handshake.handle_line(line.as_bytes()).unwrap()));
-            assert_eq!(handshake.write_defaults(), expected.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+            let found = handshake.write_defaults().ok().map(|found| found.join(&b' '));
+            assert_eq!(found, expected.map(|words| words.join(" ").into_bytes()));
         }
     }
 

@@ -537,6 +537,8 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
     for lines in [
         &["INCR count", "COPY {a}large copy", "DEL {a}large"][..],
         &["INCR count", "RENAME {a}large {a}other", "RENAME {a}other moved"],
+        &["INCR count", "MOVE {a}large 1", "SELECT 1", "COPY {a}large copy", "DEL {a}large", "SELECT 0"],
+        &["ZRANGESTORE part {a}large 0 -1", "DEL {a}large"],
         &["INCR count", "ZUNIONSTORE union 2 missing {a}large", "DEL {a}large"],
         &["EVAL \"return redis.call('COPY', KEYS[1], KEYS[2])\" 2 {a}large copy", "INCR count", "DEL {a}large"],
     ] {
@@ -547,11 +549,12 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         assert!(reply.is_error() || reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
         check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");
     }
-    // A copy within a slot needs no space.
+    // A small intersection and a copy within a slot need no space.
     wait_until("writes work", || !client.run("SET other 1").is_error());
-    check(&mut client, "MULTI\nINCR count\nRENAME {a}large {a}other\nEXEC => [:1, +OK]");
+    check(&mut client, "MULTI\nZADD small 1 m\nZINTERSTORE both 2 {a}large small\nEXEC => [:1 :0]");
+    check(&mut client, "MULTI\nINCR count\nRENAME {a}large {a}other\nEXEC => [:1 +OK]");
     disk.empty();
-    check(&mut client, "MULTI\nINCR count\nRENAME {a}other moved\nEXEC => [:2, +OK]");
+    check(&mut client, "MULTI\nINCR count\nRENAME {a}other moved\nEXEC => [:2 +OK]");
 }
 
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page

@@ -267,7 +267,7 @@ pub enum AggregateError {
     DuplicateProperty(Excerpt),
     LoadAfterGroups,
     SecondSort,
-    /// The count of LIMIT is above this number.
+    /// LIMIT asks for more rows than this maximum.
     LargeLimit(usize),
     /// A limit, and what it counts.
     TooMany(usize, &'static str),

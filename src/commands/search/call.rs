@@ -164,12 +164,12 @@ impl Runner<'_, '_> {
 pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
     ReplyError::new("ERR this command needs other shards, so it cannot run in a transaction or a script");
 
-/// The end of the timeout, and what the results lack. The time for which a query waits for a new index does not count.
+/// The deadline of a query, and the warnings for its reply. The time for which it waits for a new index does not count.
 #[derive(Default)]
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,
     is_cut: Cell<bool>,
-    has_cut_pattern: Cell<bool>,
+    has_truncated_pattern: Cell<bool>,
     has_lost_hit: Cell<bool>,
 }
 
@@ -211,12 +211,12 @@ impl Deadline {
     }
 
     /// Notes that a pattern has more words than `search-max-prefix-expansions`.
-    pub fn note_cut_pattern(&self) {
-        self.has_cut_pattern.set(true);
+    pub fn note_truncated_pattern(&self) {
+        self.has_truncated_pattern.set(true);
     }
 
     pub fn warnings(&self) -> Warnings {
-        Warnings { is_late: self.is_cut(), has_cut_pattern: self.has_cut_pattern.get() }
+        Warnings { is_timed_out: self.is_cut(), has_truncated_pattern: self.has_truncated_pattern.get() }
     }
 }
 

@@ -2,13 +2,12 @@
 
 use crate::commands::server;
 use crate::config::find_directive;
-use crate::config::modules::SEARCH;
+use crate::config::modules::{NO_LIMIT, SEARCH};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
 
-/// For these options, -1 and `unlimited` stand for [`UNLIMITED`].
+/// For these options, GET shows [`NO_LIMIT`] as `unlimited`. SET accepts this word, and -1.
 const RESULT_LIMITS: [&str; 2] = ["MAXSEARCHRESULTS", "MAXAGGREGATERESULTS"];
-const UNLIMITED: &str = "9223372036854775807";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
@@ -50,7 +49,11 @@ fn list_options(cx: &mut Cx<'_>, option: &[u8], detail: Detail) -> CommandResult
             cx.reply.simple("Value");
         }
         let value = directive.value_text(config);
-        cx.reply.bulk_text(if RESULT_LIMITS.contains(name) && value == UNLIMITED { "unlimited" } else { &value });
+        cx.reply.bulk_text(if RESULT_LIMITS.contains(name) && value == NO_LIMIT.to_string() {
+            "unlimited"
+        } else {
+            &value
+        });
     }
     Ok(())
 }
@@ -59,6 +62,7 @@ fn list_options(cx: &mut Cx<'_>, option: &[u8], detail: Detail) -> CommandResult
 pub fn config_set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let found = SEARCH.arguments.iter().find(|(name, _)| args[2].eq_ignore_ascii_case(name.as_bytes()));
     let (name, directive) = found.ok_or(ReplyError::new("Invalid option"))?;
-    let value = if RESULT_LIMITS.contains(name) && args[3] == b"-1" { UNLIMITED.as_bytes() } else { args[3] };
+    let (no_limit, is_unlimited) = (NO_LIMIT.to_string(), matches!(args[3], b"-1" | b"unlimited"));
+    let value = if RESULT_LIMITS.contains(name) && is_unlimited { no_limit.as_bytes() } else { args[3] };
     server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), value])
 }

@@ -377,12 +377,12 @@ pub(super) fn write_tail(reply: &mut ReplyWriter<'_>, total: u64, warnings: Warn
     }
 }
 
-pub(super) fn write_warnings(reply: &mut ReplyWriter<'_>, Warnings { is_late, has_cut_pattern }: Warnings) {
-    reply.array(usize::from(is_late) + usize::from(has_cut_pattern));
-    if is_late {
+pub(super) fn write_warnings(reply: &mut ReplyWriter<'_>, Warnings { is_timed_out, has_truncated_pattern }: Warnings) {
+    reply.array(usize::from(is_timed_out) + usize::from(has_truncated_pattern));
+    if is_timed_out {
         reply.simple(&QueryError::Stopped.to_string());
     }
-    if has_cut_pattern {
+    if has_truncated_pattern {
         reply.simple("Max prefix expansions limit was reached");
     }
 }

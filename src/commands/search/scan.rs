@@ -132,8 +132,8 @@ impl Scan<'_> {
         if live.is_closed() || live.stale_mark_count() != stale_mark_count {
             return Err(Stop::Outdated);
         }
-        if snapshot.has_cut_pattern() {
-            deadline.note_cut_pattern();
+        if snapshot.has_truncated_pattern() {
+            deadline.note_truncated_pattern();
         }
         live.query_count.add(1);
         live.query_nanos.add(clock::raw_ticks().nanos_since(started));

@@ -7,6 +7,7 @@ use cairn_search::{
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::Config;
 use crate::config::choices::{Choice, OnTimeout, ScorerName};
+use crate::config::modules::NO_LIMIT;
 use crate::resp::ReplyError;
 
 /// From this dialect on, a JSON path returns all its values, as an array.
@@ -33,15 +34,15 @@ pub(super) struct Settings {
 
 impl Settings {
     pub fn of(config: &Config) -> Settings {
-        let unless_highest = |limit: usize| Some(limit).filter(|limit| *limit < i64::MAX as usize);
+        let limit = |value: usize| (value != NO_LIMIT).then_some(value);
         Settings {
             dialect: config.search_default_dialect,
             timeout_ms: config.search_timeout,
             results_max: config.search_max_search_results,
-            rows_max: unless_highest(config.search_max_aggregate_results),
+            rows_max: limit(config.search_max_aggregate_results),
             pattern_limits: PatternLimits {
                 affix_bytes_min: config.search_min_prefix,
-                terms_max: unless_highest(config.search_max_prefix_expansions),
+                terms_max: limit(config.search_max_prefix_expansions),
             },
             allows_part: config.search_on_timeout == OnTimeout::Return,
             scorer: config.search_default_scorer,

@@ -139,7 +139,7 @@ pub static ROWS: &[CommandSpec] = &[
             .optional(),
             key("keys", 1).display("key").token("KEYS").since("3.0.6").optional().multiple(),
         ]),
-    row("move", 3, WRITE | FAST, KEYSPACE, generic::move_key)
+    row("move", 3, WRITE | FAST | COPIES_VALUE, KEYSPACE, generic::move_key)
         .doc("1.0.0", "Moves a key to another database.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | UPDATE)])
         .args(&[key("key", 0), integer("db")]),

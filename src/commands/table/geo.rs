@@ -114,7 +114,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("3.2.0", "Returns the longitudes and latitudes of members.", "O(1) for each member")
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0), string("member").optional().multiple()]),
-    row("georadius", -6, WRITE | DENYOOM | STORES_RESULT, geo::georadius)
+    row("georadius", -6, WRITE | DENYOOM, geo::georadius)
         .doc("3.2.0", "Finds the members around a position, and can store them.", PER_SEARCH)
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
         .keys(&[key_at(1, RO | ACCESS), destination_after("STORE", 6), destination_after("STOREDIST", 6)])
@@ -127,7 +127,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .history(RADIUS_HISTORY)
         .args(without_store(GEORADIUS_ARGS)),
-    row("georadiusbymember", -5, WRITE | DENYOOM | STORES_RESULT, geo::georadiusbymember)
+    row("georadiusbymember", -5, WRITE | DENYOOM, geo::georadiusbymember)
         .doc("3.2.0", "Finds the members around a member, and can store them.", PER_SEARCH)
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments")
         .keys(&[key_at(1, RO | ACCESS), destination_after("STORE", 5), destination_after("STOREDIST", 5)])
@@ -145,7 +145,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .history(SEARCH_HISTORY)
         .args(&[key("key", 0), FROM, BY, ORDER, COUNT, WITH_COORDINATES, WITH_DISTANCE, WITH_SCORE]),
-    row("geosearchstore", -8, WRITE | DENYOOM | STORES_RESULT, geo::geosearchstore)
+    row("geosearchstore", -8, WRITE | DENYOOM, geo::geosearchstore)
         .doc("6.2.0", "Finds the members inside a circle or a box and stores them.", PER_SEARCH)
         .keys(&[key_at(1, OW | UPDATE), key_at(2, RO | ACCESS)])
         .history(SEARCH_HISTORY)

@@ -213,7 +213,7 @@ pub static ROWS: &[CommandSpec] = &[
             word("withscores", "WITHSCORES").optional().since("2.0.0"),
             LIMIT,
         ]),
-    row("zrangestore", -5, WRITE | DENYOOM | STORES_RESULT, zset::zrangestore)
+    row("zrangestore", -5, WRITE | DENYOOM, zset::zrangestore)
         .doc(
             "6.2.0",
             "Stores the members in a range of ranks, scores or members.",

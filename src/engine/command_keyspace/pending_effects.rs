@@ -19,7 +19,7 @@ pub struct PendingEffects<'a> {
     reserved_bytes: usize,
     /// The part of `reserved_bytes` that is left for the rules of time series in this transaction.
     rule_bytes: usize,
-    /// Set if a reservation has failed while no effect was pending. Then all later reservations fail too.
+    /// The error of a reservation that failed before the first effect. All later reservations return it.
     first_refusal: Option<JournalError>,
     /// True if a script has switched off replication with `redis.set_repl`.
     pub skips_replicas: bool,
@@ -121,14 +121,9 @@ impl<'a> PendingEffects<'a> {
         self.first_refusal.is_some()
     }
 
-    /// Returns true if the disk has `bytes` of additional log space now. Allocates nothing.
+    /// Returns true if the disk has `bytes` of additional log space now. Reserves nothing.
     pub fn has_log_space(&self, bytes: usize) -> bool {
         self.propagator.is_none_or(|propagator| propagator.has_space(self.reserved_bytes + bytes))
-    }
-
-    /// Allocates `bytes` of additional log space, which later commands of this transaction can reserve.
-    pub fn allocate_log_space(&self, bytes: usize) -> Result<(), JournalError> {
-        self.propagator.map_or(Ok(()), |propagator| propagator.reserve(self.reserved_bytes + bytes))
     }
 
     /// Reserves log space for the rules that the samples of a transaction will run.

@@ -49,7 +49,7 @@ pub trait EffectSink: Send + Sync {
     /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
     /// disk, while preallocated space is left.
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
-    /// Returns true if the disk has space for effects of this size now. A log without files always has.
+    /// Returns true if the disk has space for effects of this size now. A log without files always returns true.
     fn has_space(&self, _lane: usize, _bytes: usize) -> bool {
         true
     }

@@ -85,16 +85,21 @@ impl Engine {
             // A cluster knows by itself to which shard a data set belongs.
             let shares_nothing = matches!(action, Ok(HandshakeAction::FullSync { shared_offset: None, .. }))
                 && !self.cluster.is_enabled();
+            let mut has_new_defaults = false;
             self.replication.role.with_link_of(generation, |link| {
-                if action.is_ok() {
+                if let Ok(sync) = &action {
                     self.set_json_dialect_of_primary(handshake.json_dialect());
-                    self.set_write_defaults_of_primary(handshake.write_defaults());
+                    has_new_defaults = self.adopt_write_defaults(handshake, sync);
                 }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {
                     link.open_gap(Obstacle::NoPosition);
                 }
             });
+            // The replicas of this server read the new values when they connect again.
+            if has_new_defaults {
+                self.disconnect_replicas();
+            }
         }
         if let Ok(HandshakeAction::PartialSync { replication_id }) = &action {
             tracing::info!("Successful partial resynchronization with primary.");

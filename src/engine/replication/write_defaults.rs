@@ -1,4 +1,4 @@
-//! The write defaults for the stream of a primary with Redis. Each handshake shows them.
+//! The write defaults for the stream of a Redis primary. The replica reads them in each handshake.
 
 use std::sync::Arc;
 
@@ -6,20 +6,37 @@ use arc_swap::ArcSwapOption;
 
 use crate::config::{Config, write_defaults};
 use crate::engine::Engine;
+use crate::replication::replica::{Handshake, HandshakeAction};
 
 /// `None` if the stream uses the directives of this server. Only the write defaults of this `Config` count.
 #[derive(Default)]
 pub(super) struct StreamDefaults(ArcSwapOption<Config>);
 
 impl Engine {
-    /// Returns the write defaults for the stream that this replica gets, or `None` if its own apply.
+    /// Returns the write defaults of the primary, or `None` if this server uses its own directives.
     pub fn write_defaults_of_primary(&self) -> Option<Arc<Config>> {
         self.replication.role.write_defaults.0.load_full().filter(|_| self.is_replica())
     }
 
-    /// In `words`, names and values alternate.
-    pub(super) fn set_write_defaults_of_primary(&self, words: &[Vec<u8>]) {
-        let config = (!words.is_empty()).then(|| Arc::new(write_defaults::replace(&self.config.load(), words)));
-        self.replication.role.write_defaults.0.store(config);
+    /// Stores the write defaults of a finished handshake. Returns true if they have changed.
+    pub(super) fn adopt_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> bool {
+        let stored = &self.replication.role.write_defaults.0;
+        let new = match handshake.write_defaults() {
+            Ok([]) => None,
+            Ok(words) => Some(Arc::new(write_defaults::replace(&self.config.load(), words))),
+            // The stream continues, so the known values are still the best choice.
+            Err(_) if stored.load().is_some() && !matches!(sync, HandshakeAction::FullSync { .. }) => return false,
+            Err(reply) => {
+                tracing::warn!(
+                    "New filters and time series get the bf-*, cf-* and ts-* directives of this replica, because the \
+                     primary has refused CONFIG GET: {reply}"
+                );
+                None
+            }
+        };
+        match (stored.swap(new.clone()), new) {
+            (Some(old), Some(new)) => write_defaults::directives().any(|directive| directive.differs(&old, &new)),
+            (old, new) => old.is_some() != new.is_some(),
+        }
     }
 }

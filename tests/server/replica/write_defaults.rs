@@ -14,22 +14,27 @@ fn encode(line: &str) -> String {
     format!("*{}\r\n{}", words.len(), words.concat())
 }
 
-/// Answers a handshake as Redis 8 does, and sends `snapshot`. Returns the socket for the stream.
-fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: &[u8]) -> TcpStream {
+/// Answers a handshake as Redis 8 does, and sends `snapshot`. Without one, offers a partial sync. Returns the socket
+/// for the stream.
+fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<&[u8]>) -> TcpStream {
     let (mut socket, _) = listener.accept().expect("the connection of the replica");
     for line in BufReader::new(socket.try_clone().expect("clone the socket")).lines() {
         let reply = match line.expect("a line of the handshake").as_str() {
             "PING" => "+PONG\r\n".into(),
             "listening-port" | "psync2" | "rdb-channel" => "+OK\r\n".into(),
             "version" | "history" | "INFO" => "-ERR unknown\r\n".into(),
+            "CONFIG" if directives.is_empty() => "-NOPERM no\r\n".into(),
             "CONFIG" => encode(directives),
             "PSYNC" => break,
             _ => continue,
         };
         socket.write_all(reply.as_bytes()).expect("send a reply");
     }
-    write!(socket, "+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()).expect("offer a full sync");
-    socket.write_all(snapshot).expect("send the snapshot");
+    let offer = match snapshot {
+        Some(snapshot) => format!("+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()),
+        None => "+CONTINUE\r\n".into(),
+    };
+    socket.write_all(&[offer.as_bytes(), snapshot.unwrap_or_default()].concat()).expect("offer a sync");
     socket
 }
 
@@ -43,7 +48,7 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
     let directives = "bf-initial-size 2 bf-expansion-factor 3 cf-bucket-size 4 ts-duplicate-policy sum \
                       ts-compaction-policy max:1s:0";
     let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
-    let mut stream = accept_as_redis_8(&listener, directives, &snapshot);
+    let mut stream = accept_as_redis_8(&listener, directives, Some(&snapshot));
     wait_for_link(&mut client);
     follow(&mut chained.client(), &replica);
     wait_for_link(&mut chained.client());
@@ -58,6 +63,16 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
     for server in [&replica, &chained] {
         server.client().wait_for("EXISTS done", &Reply::Integer(1));
         check(&mut server.client(), conversation);
+    }
+    // The primary has a new value. Later, it refuses CONFIG GET.
+    for (key, directives) in [("second", "bf-initial-size 9"), ("third", "")] {
+        drop(stream);
+        stream = accept_as_redis_8(&listener, directives, None);
+        stream.write_all(encode(&format!("BF.ADD {key} a")).as_bytes()).expect("send the stream");
+        for server in [&replica, &chained] {
+            server.client().wait_for(&format!("EXISTS {key}"), &Reply::Integer(1));
+            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:9]"));
+        }
     }
     check(&mut client, "REPLICAOF NO ONE\nBF.ADD own a\nBF.INFO own EXPANSION => [nil]");
 }

@@ -23,7 +23,7 @@ pub struct PipelineOptions<'a> {
     pub query: Option<&'a Query>,
     /// For FT.HYBRID. Its matches are those of [`Snapshot::unite_best`](crate::Snapshot::unite_best).
     pub hybrid: Option<Hybrid<'a>>,
-    /// Limit for the count of LIMIT, for the rows after SORTBY, and for the result unless a cursor reads it.
+    /// A larger LIMIT is an error. SORTBY keeps at most this many rows, and so does a result without a cursor.
     pub rows_max: Option<usize>,
     pub has_cursor: bool,
 }
@@ -87,9 +87,14 @@ pub(super) struct Arrangement {
 impl Arrangement {
     const ALL_ROWS: Arrangement = Arrangement { keys: Vec::new(), offset: 0, count: None };
 
+    /// Returns the number of rows in the result, or `None` if it has no limit.
+    fn row_count(&self) -> Option<usize> {
+        self.count.or((!self.keys.is_empty()).then_some(SORTED_ROWS))
+    }
+
     /// Returns the offset plus the number of rows in the result.
     pub fn end(&self) -> usize {
-        self.offset.saturating_add(self.count.unwrap_or(if self.keys.is_empty() { usize::MAX } else { SORTED_ROWS }))
+        self.offset.saturating_add(self.row_count().unwrap_or(usize::MAX))
     }
 }
 
@@ -169,7 +174,9 @@ impl Pipeline {
         if needs_limit {
             builder.arrangement().count.get_or_insert(SORTED_ROWS);
         }
-        options.rows_max.into_iter().for_each(|rows_max| builder.limit_rows(rows_max));
+        if let Some(rows_max) = options.rows_max {
+            builder.limit_rows(rows_max);
+        }
         if builder.pipeline.stages.is_empty() || !builder.steps.is_empty() {
             builder.end_stage(Collection::Rows(Arrangement::ALL_ROWS));
         }
@@ -261,8 +268,8 @@ impl Builder<'_> {
             self.arrangement().count.get_or_insert(rows_max);
         }
         for stage in &mut self.pipeline.stages {
-            if let Collection::Rows(Arrangement { keys, count, .. }) = &mut stage.collection {
-                *count = count.or((!keys.is_empty()).then_some(SORTED_ROWS)).map(|count| count.min(rows_max));
+            if let Collection::Rows(arrangement) = &mut stage.collection {
+                arrangement.count = arrangement.row_count().map(|count| count.min(rows_max));
             }
         }
     }

@@ -99,7 +99,7 @@ impl Index {
         }
     }
 
-    /// Must be called before the first document is added.
+    /// Sets the text settings. Panics if a document was already added.
     pub fn with_text_settings(self, text_settings: TextSettings) -> Index {
         assert_eq!(self.last_id(), 0, "all documents of an index have the same settings");
         Index { text_settings, ..self }
@@ -187,7 +187,7 @@ impl Index {
             parts,
             partition_ends,
             vectors,
-            has_cut_pattern: AtomicBool::new(false),
+            has_truncated_pattern: AtomicBool::new(false),
         };
         (snapshot, backlog)
     }

@@ -65,7 +65,7 @@ pub struct Snapshot {
     /// For each partition, the end of its segments in `parts`.
     pub(super) partition_ends: Vec<usize>,
     pub(crate) vectors: Vec<VectorSnapshot>,
-    pub(crate) has_cut_pattern: AtomicBool,
+    pub(crate) has_truncated_pattern: AtomicBool,
 }
 
 impl Snapshot {
@@ -79,8 +79,8 @@ impl Snapshot {
     }
 
     /// Returns true if a search has left out words because of [`PatternLimits::terms_max`](crate::PatternLimits).
-    pub fn has_cut_pattern(&self) -> bool {
-        self.has_cut_pattern.load(Ordering::Relaxed)
+    pub fn has_truncated_pattern(&self) -> bool {
+        self.has_truncated_pattern.load(Ordering::Relaxed)
     }
 
     pub fn document_count(&self) -> usize {

@@ -41,7 +41,7 @@ pub enum Expander {
 pub struct PatternLimits {
     /// A shorter prefix, suffix or infix matches nothing.
     pub affix_bytes_min: usize,
-    /// A pattern stands only for this many words or tags, the first ones in the order of their bytes.
+    /// Maximum number of words or tags that a pattern matches. The first ones in byte order are used.
     pub terms_max: Option<usize>,
 }
 

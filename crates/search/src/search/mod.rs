@@ -118,10 +118,10 @@ pub struct Hits<'s> {
 /// The reasons why a result lacks matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Warnings {
-    /// The caller has accepted a timeout.
-    pub is_late: bool,
-    /// See [`Snapshot::has_cut_pattern`].
-    pub has_cut_pattern: bool,
+    /// True if the query has stopped at its timeout, and returns partial results.
+    pub is_timed_out: bool,
+    /// See [`Snapshot::has_truncated_pattern`].
+    pub has_truncated_pattern: bool,
 }
 
 struct SegmentView<'s> {

@@ -282,7 +282,7 @@ impl<'c, 's> Planner<'c, 's> {
         }
         let end = limits.terms_max.map(|count| self.first_term_after(count, tag_field, pattern)).transpose()?.flatten();
         if end.is_some() {
-            self.context.snapshot.has_cut_pattern.store(true, Ordering::Relaxed);
+            self.context.snapshot.has_truncated_pattern.store(true, Ordering::Relaxed);
         }
         let (mut numbers, prefix) = (BTreeMap::new(), pattern.prefix());
         for (segment, dictionary) in self.dictionaries(tag_field) {
@@ -301,7 +301,7 @@ impl<'c, 's> Planner<'c, 's> {
         self.finish(step)
     }
 
-    /// Returns the places of the words or tags that begin with `prefix`.
+    /// Returns the indexes of the words or tags that begin with `prefix`.
     fn candidates(
         &self,
         dictionary: &Terms,
@@ -313,15 +313,15 @@ impl<'c, 's> Planner<'c, 's> {
         Ok(if tag_field.is_none() { start.max(dictionary.first_word())..end } else { start..end })
     }
 
-    /// Returns the matching term that follows the first `count` ones, if there is one. The terms of removed documents do
-    /// not count. So the result does not depend on the time of merges.
+    /// Returns the first matching term beyond the limit `count`, or `None` if all terms fit. The terms of removed
+    /// documents do not count. So the result does not depend on the time of merges.
     fn first_term_after(
         &self,
         count: usize,
         tag_field: Option<usize>,
         pattern: &Pattern,
     ) -> Result<Option<&'s [u8]>, QueryError> {
-        // A query cannot have more terms. This also limits the memory of `first`.
+        // A query has at most `TERMS_MAX` terms. This limits the memory of `first`.
         let count = count.min(TERMS_MAX + 1);
         let (mut first, prefix) = (BTreeSet::new(), pattern.prefix());
         for (segment, dictionary) in self.dictionaries(tag_field) {
@@ -329,12 +329,12 @@ impl<'c, 's> Planner<'c, 's> {
                 let text = dictionary.term(index);
                 if first.len() > count && first.last().is_some_and(|last| text >= *last) {
                     break;
-                } else if !text.is_empty()
-                    && pattern.matches(text, &self.context.meter)?
-                    && self.live_count(segment, dictionary.postings(index))? > 0
-                    && first.insert(text)
-                    && first.len() > count + 1
-                {
+                }
+                let is_match = !text.is_empty() && pattern.matches(text, &self.context.meter)?;
+                if is_match && self.live_count(segment, dictionary.postings(index))? > 0 {
+                    first.insert(text);
+                }
+                if first.len() > count + 1 {
                     first.pop_last();
                 }
             }

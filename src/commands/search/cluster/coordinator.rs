@@ -121,9 +121,9 @@ impl Rounds<'_, '_> {
             for (node, question, answer) in self.ask(runner, &coverage)? {
                 match answer {
                     Ok(ShardAnswer::Part { remainder, bytes, warnings }) => {
-                        has_gap |= warnings.is_late;
-                        if warnings.has_cut_pattern {
-                            self.deadline.note_cut_pattern();
+                        has_gap |= warnings.is_timed_out;
+                        if warnings.has_truncated_pattern {
+                            self.deadline.note_truncated_pattern();
                         }
                         coverage.on_answer(&question.assignment, *remainder);
                         parts.push(bytes);

@@ -12,7 +12,7 @@ use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
 const FORMAT: u64 = 6;
-const NO_LIMIT: u64 = u64::MAX;
+const MISSING_LIMIT: u64 = u64::MAX;
 
 /// What a shard needs beside the arguments of the client.
 pub(super) struct Question {
@@ -82,7 +82,7 @@ impl Question {
         encoder.number(settings.tanh_factor);
         encoder.number(settings.pattern_limits.affix_bytes_min as u64);
         for limit in [settings.pattern_limits.terms_max, settings.rows_max] {
-            encoder.number(limit.map_or(NO_LIMIT, |limit| limit as u64));
+            encoder.number(limit.map_or(MISSING_LIMIT, |limit| limit as u64));
         }
         encoder.finish()
     }
@@ -103,7 +103,7 @@ impl Question {
             call.settings.tanh_factor = decoder.number().filter(|factor| *factor > 0)?;
             call.settings.pattern_limits.affix_bytes_min = decoder.number()? as usize;
             for limit in [&mut call.settings.pattern_limits.terms_max, &mut call.settings.rows_max] {
-                *limit = Some(decoder.number()?).filter(|limit| *limit != NO_LIMIT).map(|limit| limit as usize);
+                *limit = Some(decoder.number()?).filter(|limit| *limit != MISSING_LIMIT).map(|limit| limit as usize);
             }
             Some(Question { subject, assignment })
         })
@@ -132,8 +132,8 @@ impl ShardAnswer {
                 encoder.number(0);
                 remainder.encode(&mut encoder);
                 encoder.bytes(bytes);
-                encoder.number(warnings.is_late.into());
-                encoder.number(warnings.has_cut_pattern.into());
+                encoder.number(warnings.is_timed_out.into());
+                encoder.number(warnings.has_truncated_pattern.into());
             }
             ShardAnswer::NotServed => encoder.number(1),
             ShardAnswer::Building => encoder.number(2),
@@ -147,7 +147,10 @@ impl ShardAnswer {
             0 => Some(ShardAnswer::Part {
                 remainder: Box::new(Remainder::decode(decoder)?),
                 bytes: decoder.bytes()?.to_vec(),
-                warnings: Warnings { is_late: decoder.number()? == 1, has_cut_pattern: decoder.number()? == 1 },
+                warnings: Warnings {
+                    is_timed_out: decoder.number()? == 1,
+                    has_truncated_pattern: decoder.number()? == 1,
+                },
             }),
             1 => Some(ShardAnswer::NotServed),
             2 => Some(ShardAnswer::Building),
