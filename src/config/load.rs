@@ -168,8 +168,8 @@ pub(super) struct ConfigLoader {
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
-    /// Names of the module directives that are not in the table of directives.
-    unknown_directives: Vec<String>,
+    /// Warnings about the settings of modules that Cairn ignores.
+    warnings: Vec<String>,
 }
 
 impl ConfigLoader {
@@ -182,7 +182,7 @@ impl ConfigLoader {
             included_users: HashSet::new(),
             parse_state,
             module_directive: None,
-            unknown_directives: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 
@@ -235,7 +235,8 @@ impl ConfigLoader {
                             .to_string(),
                     )
                 });
-                self.unknown_directives.push(name);
+                self.warnings
+                    .push(format!("The directive {name} has no effect. Cairn does not have this setting of a module."));
             } else {
                 self.apply_directive(&name, arguments).map_err(fault)?;
                 if name == "user" && depth > 0 {
@@ -243,7 +244,9 @@ impl ConfigLoader {
                 } else if name == "loadmodule" {
                     // A value that only the module accepts must not prevent the start.
                     for (name, value) in super::modules::directives_of(arguments) {
-                        let _ = self.apply_directive(name, std::slice::from_ref(value));
+                        if let Err(reason) = self.apply_directive(name, &[value]) {
+                            self.warnings.push(format!("The argument of loadmodule for {name} is ignored: {reason}"));
+                        }
                     }
                 }
             }
@@ -299,8 +302,7 @@ impl ConfigLoader {
         {
             return Err(fault);
         }
-        let warn = |name| format!("The directive {name} has no effect. Cairn does not have this setting of a module.");
-        let mut warnings: Vec<String> = self.unknown_directives.iter().map(warn).collect();
+        let mut warnings = std::mem::take(&mut self.warnings);
         if self.config.cluster_enabled && self.config.replicaof.is_some() {
             return Err(LoadError::general("replicaof directive not allowed in cluster mode"));
         }
@@ -425,6 +427,14 @@ mod tests {
         let text = "loadmodule /redisearch.so\nsearch-other 1\nsearch-timeout 5";
         let loaded = load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text.as_bytes()).unwrap();
         assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-other has no effect")));
+    }
+
+    #[test]
+    fn an_invalid_argument_of_a_module_gives_a_warning() {
+        let text = "loadmodule /redisearch.so MAXSEARCHRESULTS -1 MINPREFIX 0";
+        let loaded = load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text.as_bytes()).unwrap();
+        assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-min-prefix is ignored")));
+        assert_eq!(loaded.config.search_max_search_results, crate::config::modules::NO_LIMIT);
     }
 
     #[test]

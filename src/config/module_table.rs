@@ -51,7 +51,8 @@ section "Indexes" {
     /// is about this distance or more.
     search_multi_text_slop: u32 = TextSettings::default().array_position_gap, "search-multi-text-slop",
         Integer(1, UINT_MAX), [], Supported;
-    /// With `fail`, queries get an error while memory is above maxmemory. With the other values, they run as usual.
+    /// With `fail`, FT.SEARCH, FT.AGGREGATE and FT.HYBRID get an error while memory is above maxmemory. With the other
+    /// values, they run as usual.
     search_on_oom: OnFullMemory = OnFullMemory::Return, "search-on-oom", Enum(OnFullMemory::NAMES), [MUTABLE],
         Supported;
     /// With `return`, FT.SEARCH and FT.AGGREGATE reply with a part of their results after the timeout, or if a shard

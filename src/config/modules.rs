@@ -15,6 +15,9 @@ pub struct Module {
 /// The highest value of a limit of the search module. It means that there is no limit.
 pub const NO_LIMIT: usize = i64::MAX as usize;
 
+/// The options of the search module that show [`NO_LIMIT`] as `unlimited`. They accept this word, and -1.
+pub const RESULT_LIMITS: [&str; 2] = ["search-max-search-results", "search-max-aggregate-results"];
+
 pub const JSON: Module =
     Module { name: "ReJSON", version: 80800, files: &["rejson.so", "librejson.so", "libjson.so"], arguments: &[] };
 pub const SEARCH: Module = Module {
@@ -86,14 +89,23 @@ pub(super) fn of_library(path: &[u8]) -> Option<&'static Module> {
 }
 
 /// Returns the directives and values that the arguments of a `loadmodule` line stand for.
-pub(super) fn directives_of(line: &[Vec<u8>]) -> impl Iterator<Item = (&str, &Vec<u8>)> {
+pub(super) fn directives_of(line: &[Vec<u8>]) -> impl Iterator<Item = (&str, Vec<u8>)> {
     let known = line.first().and_then(|path| of_library(path)).map_or(&[][..], |module| module.arguments);
     line.windows(2).filter_map(move |pair| {
         let old_name = known.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(&pair[0]));
         // RedisBloom also accepts the names of its directives.
         let directive = str::from_utf8(&pair[0]).ok().filter(|name| name.starts_with("bf-") || name.starts_with("cf-"));
-        Some((old_name.map(|it| it.1).or(directive)?, &pair[1]))
+        let directive = old_name.map(|it| it.1).or(directive)?;
+        Some((directive, value_of_argument(directive, &pair[1])))
     })
+}
+
+/// Returns the value of a directive for an argument of `loadmodule` or FT.CONFIG SET.
+pub fn value_of_argument(directive: &str, argument: &[u8]) -> Vec<u8> {
+    match argument {
+        b"-1" | b"unlimited" if RESULT_LIMITS.contains(&directive) => NO_LIMIT.to_string().into_bytes(),
+        _ => argument.to_vec(),
+    }
 }
 
 /// Returns true if a directive in lower case can belong to a module.

@@ -20,6 +20,9 @@ pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
     let mut config = own.clone();
     for [name, value] in words.as_chunks().0 {
         let Some(directive) = directives().find(|directive| directive.name.as_bytes() == name) else { continue };
+        if is_rounded(value, &directive.value_text(own)) {
+            continue;
+        }
         let mut changed = config.clone();
         match assign_value(directive, &mut changed, value, &mut state) {
             Ok(()) => config = changed,
@@ -27,6 +30,11 @@ pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
         }
     }
     config
+}
+
+/// Redis shows a fraction with six decimals. If `own` gives the same text, it is probably the exact value.
+fn is_rounded(shown: &[u8], own: &str) -> bool {
+    own.parse::<f64>().is_ok_and(|own| format!("{own:.6}").as_bytes() == shown)
 }
 
 #[cfg(test)]
@@ -40,5 +48,14 @@ mod tests {
         let changed = DIRECTIVES.iter().filter(|directive| directive.differs(&config, &Config::default()));
         let changed: Vec<_> = changed.map(|directive| (directive.name, directive.value_text(&config))).collect();
         assert_eq!(changed, [("bf-initial-size", "7".into()), ("ts-duplicate-policy", "sum".into())]);
+    }
+
+    #[test]
+    fn a_rounded_value_does_not_replace_the_exact_one() {
+        let own = Config { ts_ignore_max_val_diff: "1.9999999".into(), ..Config::default() };
+        for (shown, expected) in [("2.000000", "1.9999999"), ("2.500000", "2.500000")] {
+            let config = replace(&own, &["ts-ignore-max-val-diff".into(), shown.into()]);
+            assert_eq!(config.ts_ignore_max_val_diff, expected);
+        }
     }
 }

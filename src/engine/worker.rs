@@ -270,7 +270,8 @@ impl Worker {
     /// Returns true if memory was over its limit when the command started, and no key could be evicted.
     #[inline]
     pub fn is_out_of_memory(&self) -> bool {
-        self.out_of_memory.get()
+        // Without a limit, no eviction runs that would clear the flag.
+        self.config.maxmemory > 0 && self.out_of_memory.get()
     }
 
     /// Returns the log that receives effects, as of the start of the batch.

@@ -1,8 +1,7 @@
 //! Makes sure that the log has space for a whole transaction, before its first command runs.
 //!
 //! EXEC reserves space for the queued requests. But some commands write much more than their requests. On a full disk,
-//! such a command would fail alone, and the others would run. For example, COPY would fail, and DEL would then remove
-//! the only copy.
+//! such a command would fail after earlier ones have run. So this file counts the sizes that are known in advance.
 
 use std::collections::HashMap;
 

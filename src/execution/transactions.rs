@@ -76,9 +76,9 @@ fn adopt_role(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.ensure_propagator(propagator);
 }
 
-/// If the log has refused the first write of a transaction, refuses the others too. So the transaction changes nothing.
-fn check_first_write(cx: &Cx<'_>) -> CommandResult {
-    let is_refused = cx.keyspace.pending_effects.has_refused_first_write() && cx.command.has(WRITE);
+/// After the log has refused a write, refuses the later ones too. Otherwise, DEL could remove a key whose COPY has failed.
+fn check_earlier_writes(cx: &Cx<'_>) -> CommandResult {
+    let is_refused = cx.keyspace.pending_effects.has_refused_write() && cx.command.has(WRITE);
     if is_refused && !cx.session.must_obey() { Err(effects::log_stopped_error(cx)) } else { Ok(()) }
 }
 
@@ -96,7 +96,7 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
         cx.command = command;
         cx.keyspace.effect = Effect::default();
         let admitted = Admission { worker: cx.worker }.admit(Caller::Exec, cx.session, cx.command, &args);
-        if let Err(error) = admitted.and_then(|()| check_first_write(cx)) {
+        if let Err(error) = admitted.and_then(|()| check_earlier_writes(cx)) {
             cx.engine().statistics.count_error(error.code());
             cx.reply.error(&error);
             copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);

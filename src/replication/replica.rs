@@ -8,7 +8,7 @@
 //!          REPLCONF history own-history, if this server has a stream
 //! replica: REPLCONF rdb-channel 0, if the primary does not know REPLCONF version
 //! replica: CONFIG GET of the write defaults, if the primary is Redis 8
-//! replica: REPLCONF write-defaults ?, if the primary is a Cairn that passes on the stream of Redis 8
+//! replica: REPLCONF write-defaults ?, if the primary is a Cairn whose stream can have writes of Redis 8
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE or +FULLRESYNC: see `psync.rs`
@@ -240,7 +240,9 @@ impl Handshake {
             HandshakeStep::Capabilities => {
                 let name = line.strip_prefix(b"+OK ");
                 self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
-                if self.json_dialect == Some(Dialect::Redis8) {
+                // After a promotion, the backlog of a Cairn still has the writes of its old primary.
+                let may_get_backlog = self.json_dialect == Some(Dialect::Cairn) && self.info.history.end.offset > 0;
+                if may_get_backlog || self.json_dialect == Some(Dialect::Redis8) {
                     return Ok(self.ask_for_write_defaults(&["REPLCONF", WRITE_DEFAULTS_OPTION, "?"]));
                 }
             }
@@ -257,6 +259,8 @@ impl Handshake {
                 let names = write_defaults::directives().map(|directive| directive.name);
                 return Ok(self.ask_for_write_defaults(&["CONFIG", "GET"].into_iter().chain(names).collect::<Vec<_>>()));
             }
+            // An older Cairn does not know the question.
+            HandshakeStep::WriteDefaults if is_error && self.json_dialect == Some(Dialect::Cairn) => {}
             HandshakeStep::WriteDefaults if is_error => self.write_defaults = Err(to_text(line)),
             HandshakeStep::WriteDefaults => {
                 let count = line.strip_prefix(b"*").and_then(parse_u64).unwrap_or(0);

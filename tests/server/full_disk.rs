@@ -549,6 +549,11 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         assert!(reply.is_error() || reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
         check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");
     }
+    // Nobody knows the size of this result in advance. The transaction stops there.
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+    check(&mut client, "MULTI\nSET other 2\nZRANGESTORE part {a}large 0 -1\nDEL {a}large");
+    assert_eq!(client.run("EXEC").items().iter().map(Reply::is_error).collect::<Vec<_>>(), [false, true, true]);
+    check(&mut client, "ZCARD {a}large => :200");
     // A small intersection and a copy within a slot need no space.
     wait_until("writes work", || !client.run("SET other 1").is_error());
     check(&mut client, "MULTI\nZADD small 1 m\nZINTERSTORE both 2 {a}large small\nEXEC => [:1 :0]");

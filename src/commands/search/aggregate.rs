@@ -119,7 +119,7 @@ impl<'a> AggregateRequest<'a> {
             shows_arrays: selection.returns_arrays(),
             query: query.as_ref(),
             hybrid,
-            rows_max: settings.rows_max,
+            rows_max: settings.rows_max.filter(|_| hybrid.is_none()),
             has_cursor,
         };
         let pipeline = Pipeline::new(steps, definition, options)?;

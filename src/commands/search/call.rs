@@ -56,11 +56,18 @@ pub fn spell_check(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
     require_indexed_keys(cx)?;
-    if cx.config().search_on_oom == OnFullMemory::Fail && cx.worker.is_out_of_memory() {
-        return Err(ReplyError::new(OUT_OF_MEMORY));
-    }
+    check_memory(cx, kind)?;
     let call = Call::new(cx, args);
     run_on_worker_or_pool(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
+}
+
+/// Applies `search-on-oom`.
+pub(super) fn check_memory(cx: &Cx<'_>, kind: Kind) -> CommandResult {
+    let may_fail = matches!(kind, Kind::Search | Kind::Aggregate | Kind::Hybrid);
+    match may_fail && cx.config().search_on_oom == OnFullMemory::Fail && cx.worker.is_out_of_memory() {
+        true => Err(ReplyError::new(OUT_OF_MEMORY)),
+        false => Ok(()),
+    }
 }
 
 /// Writes the reply to a query. `args` is the whole command.

@@ -2,12 +2,9 @@
 
 use crate::commands::server;
 use crate::config::find_directive;
-use crate::config::modules::{NO_LIMIT, SEARCH};
+use crate::config::modules::{NO_LIMIT, RESULT_LIMITS, SEARCH, value_of_argument};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
-
-/// For these options, GET shows [`NO_LIMIT`] as `unlimited`. SET accepts this word, and -1.
-const RESULT_LIMITS: [&str; 2] = ["MAXSEARCHRESULTS", "MAXAGGREGATERESULTS"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
@@ -49,7 +46,7 @@ fn list_options(cx: &mut Cx<'_>, option: &[u8], detail: Detail) -> CommandResult
             cx.reply.simple("Value");
         }
         let value = directive.value_text(config);
-        cx.reply.bulk_text(if RESULT_LIMITS.contains(name) && value == NO_LIMIT.to_string() {
+        cx.reply.bulk_text(if RESULT_LIMITS.contains(&directive.name) && value == NO_LIMIT.to_string() {
             "unlimited"
         } else {
             &value
@@ -61,8 +58,6 @@ fn list_options(cx: &mut Cx<'_>, option: &[u8], detail: Detail) -> CommandResult
 /// FT.CONFIG SET option value
 pub fn config_set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let found = SEARCH.arguments.iter().find(|(name, _)| args[2].eq_ignore_ascii_case(name.as_bytes()));
-    let (name, directive) = found.ok_or(ReplyError::new("Invalid option"))?;
-    let (no_limit, is_unlimited) = (NO_LIMIT.to_string(), matches!(args[3], b"-1" | b"unlimited"));
-    let value = if RESULT_LIMITS.contains(name) && is_unlimited { no_limit.as_bytes() } else { args[3] };
-    server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), value])
+    let (_, directive) = found.ok_or(ReplyError::new("Invalid option"))?;
+    server::config::set(cx, &[b"CONFIG", b"SET", directive.as_bytes(), &value_of_argument(directive, args[3])])
 }

@@ -1,6 +1,6 @@
 //! FT.EXPLAIN, FT.EXPLAINCLI and FT.PROFILE, which show how a query was understood.
 
-use super::call::{Call, Runner, answer, run_on_worker_or_pool};
+use super::call::{Call, Runner, answer, check_memory, run_on_worker_or_pool};
 use super::cluster::known_definitions;
 use super::matches::Stop;
 use super::task::{Kind, Task};
@@ -49,6 +49,7 @@ pub fn profile(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         b"HYBRID" => Kind::Hybrid,
         _ => return Err(ReplyError::new("No `SEARCH` or `AGGREGATE` provided")),
     };
+    check_memory(cx, kind)?;
     let (call, query_at) = (Call::new(cx, args), 4 + usize::from(args[3].eq_ignore_ascii_case(b"LIMITED")));
     if query_at >= args.len() || !args[query_at - 1].eq_ignore_ascii_case(b"QUERY") {
         return Err(ReplyError::new("The QUERY keyword is expected, with a query"));

@@ -299,7 +299,7 @@ fn directives_set_the_scorer_and_limit_the_cursors() {
 #[test]
 fn directives_limit_patterns() {
     let mut server = TestServer::new();
-    run(&mut server, "FT.CREATE i SCHEMA t TEXT g TAG n NUMERIC");
+    run(&mut server, "FT.CREATE i SCHEMA t TEXT other TEXT g TAG n NUMERIC");
     for (number, word) in ["aa", "abz", "ab", "abc", "xab"].iter().enumerate() {
         run(&mut server, &format!("HSET {word} t {word} g {word} n {number}"));
         // Each query ends a segment.
@@ -315,6 +315,10 @@ fn directives_limit_patterns() {
     for query in ["ab*", "*ab*", "%abx%", "@g:{ab*}"] {
         assert_eq!(found(&mut server, query), ":2 ab abc", "{query}");
     }
+    // The words of other fields do not count.
+    run(&mut server, "HSET late other abzz");
+    assert_eq!(found(&mut server, "@other:ab*"), ":1 late");
+    run(&mut server, "DEL late");
     run(&mut server, "HELLO 3");
     assert!(run(&mut server, "FT.SEARCH i ab*").ends_with("*1 +Max prefix expansions limit was reached"));
     // The word of a removed document does not count.
@@ -332,6 +336,7 @@ fn a_directive_limits_the_rows_of_an_aggregation() {
         ("LOAD 1 n LIMIT 1 2", ":3 n 2 n 3"),
         ("LIMIT 0 3", "-LIMIT exceeds maximum of 2"),
         ("SORTBY 2 @n DESC MAX 3", ":3 n 3 n 2"),
+        ("SORTBY 2 @n DESC LIMIT 1 2", ":3 n 2"),
         ("GROUPBY 0 REDUCE COUNT 0 AS c", ":1 c 3"),
         ("LOAD 1 n WITHCURSOR", ":3 n 1 n 2 n 3 :0"),
     ] {
@@ -362,6 +367,9 @@ fn a_directive_refuses_queries_while_memory_is_full() {
     assert_eq!(keys(&mut server, "red"), ":1 d:1");
     run(&mut server, "CONFIG SET search-on-oom fail");
     assert!(keys(&mut server, "red").starts_with("-OOM"));
+    assert!(run(&mut server, "FT.PROFILE i SEARCH QUERY red").starts_with("-OOM"));
+    run(&mut server, "CONFIG SET maxmemory 0");
+    assert_eq!(keys(&mut server, "red"), ":1 d:1");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyEr
     let (count, all) = (hll::count(bytes)?, 0..bytes.len());
     // PFCOUNT is not a write command, so no log space is reserved for it yet.
     let may_change = !cx.engine().is_replica() || cx.session.must_obey();
-    if may_change && reserve_log_space(cx, args, effect_bytes_for_request(key.len(), args.len())).is_ok() {
+    if may_change && cx.keyspace.pending_effects.try_reserve(effect_bytes_for_request(key.len(), args.len())).is_ok() {
         cx.keyspace.edit_string(key, all, |bytes, _| {
             hll::set_cached_count(bytes, count);
             (1, ())

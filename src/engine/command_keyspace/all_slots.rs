@@ -116,7 +116,7 @@ impl CommandKeyspace<'_> {
         // The request has reserved log space, but a scan may find more expired keys than fit into this space.
         let has_space = match self.pending_effects.propagator() {
             Some(propagator) if !self.slots.has_any_locked() => propagator.reserve(bytes).is_ok(),
-            _ => self.pending_effects.reserve_log_space(bytes).is_ok(),
+            _ => self.pending_effects.try_reserve(bytes).is_ok(),
         };
         if keys.is_empty() || !has_space {
             return;

@@ -19,8 +19,8 @@ pub struct PendingEffects<'a> {
     reserved_bytes: usize,
     /// The part of `reserved_bytes` that is left for the rules of time series in this transaction.
     rule_bytes: usize,
-    /// The error of a reservation that failed before the first effect. All later reservations return it.
-    first_refusal: Option<JournalError>,
+    /// The error for a write that the log has refused. All later reservations return it.
+    refusal: Option<JournalError>,
     /// True if a script has switched off replication with `redis.set_repl`.
     pub skips_replicas: bool,
     /// Allocated when the first effect is collected, because most commands do not collect effects.
@@ -42,7 +42,7 @@ impl<'a> PendingEffects<'a> {
             propagator,
             reserved_bytes: 0,
             rule_bytes: 0,
-            first_refusal: None,
+            refusal: None,
             skips_replicas: false,
             collected: None,
         }
@@ -101,14 +101,20 @@ impl<'a> PendingEffects<'a> {
     /// nothing if the call fails.
     ///
     /// After its first change, a transaction or script may also use the last free space. This helps it to finish all of
-    /// its changes.
+    /// its changes. After a failure, all its later writes fail too, because they can depend on the refused one.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
+        self.try_reserve(bytes).inspect_err(|refusal| self.refusal = Some(*refusal))
+    }
+
+    /// Like [`PendingEffects::reserve_log_space`], for a change that the command can leave out. Later writes go on after
+    /// a failure.
+    pub fn try_reserve(&mut self, bytes: usize) -> Result<(), JournalError> {
         let Some(propagator) = self.propagator else { return Ok(()) };
         let needed = self.reserved_bytes + bytes;
-        if let Some(refusal) = self.first_refusal {
+        if let Some(refusal) = self.refusal {
             return Err(refusal);
         } else if self.is_empty() {
-            propagator.reserve(needed).inspect_err(|refusal| self.first_refusal = Some(*refusal))?
+            propagator.reserve(needed)?
         } else {
             propagator.reserve_for_rest(needed)?
         }
@@ -116,9 +122,9 @@ impl<'a> PendingEffects<'a> {
         Ok(())
     }
 
-    /// Returns true if a reservation has failed before the first change of this transaction or script.
-    pub fn has_refused_first_write(&self) -> bool {
-        self.first_refusal.is_some()
+    /// Returns true if the log has refused a write of this transaction or script.
+    pub fn has_refused_write(&self) -> bool {
+        self.refusal.is_some()
     }
 
     /// Returns true if the disk has `bytes` of additional log space now. Reserves nothing.
@@ -162,12 +168,12 @@ impl<'a> PendingEffects<'a> {
     /// Returns true if the log has `bytes` of space to record the removal of expired keys. Write commands have already
     /// reserved this space. For other commands, this function reserves it.
     pub(super) fn can_delete_expired(&mut self, bytes: usize) -> bool {
-        self.propagator.is_none_or(|propagator| propagator.may_write) || self.reserve_log_space(bytes).is_ok()
+        self.propagator.is_none_or(|propagator| propagator.may_write) || self.try_reserve(bytes).is_ok()
     }
 
     /// Prepares for a command of another client, which reserves its log space itself.
     pub(super) fn switch_client(&mut self) {
-        (self.reserved_bytes, self.rule_bytes, self.first_refusal) = (0, 0, None);
+        (self.reserved_bytes, self.rule_bytes, self.refusal) = (0, 0, None);
         if let Some(propagator) = &mut self.propagator {
             propagator.may_write = true;
         }

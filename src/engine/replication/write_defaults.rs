@@ -1,4 +1,6 @@
 //! The write defaults for the stream of a Redis primary. The replica reads them in each handshake.
+//! It keeps them after a promotion, for the replicas that still lack some writes of Redis. The effects of Cairn do not
+//! depend on them.
 
 use std::sync::Arc;
 
@@ -13,9 +15,9 @@ use crate::replication::replica::{Handshake, HandshakeAction};
 pub(super) struct StreamDefaults(ArcSwapOption<Config>);
 
 impl Engine {
-    /// Returns the write defaults of the primary, or `None` if this server uses its own directives.
+    /// Returns the write defaults of the present or last primary, or `None` if this server uses its own directives.
     pub fn write_defaults_of_primary(&self) -> Option<Arc<Config>> {
-        self.replication.role.write_defaults.0.load_full().filter(|_| self.is_replica())
+        self.replication.role.write_defaults.0.load_full()
     }
 
     /// Stores the write defaults of a finished handshake. Returns true if they have changed.

@@ -75,7 +75,7 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
 }
 
 pub(super) fn is_memory_full(cx: &Cx<'_>) -> bool {
-    cx.config().maxmemory > 0 && !cx.session.must_obey() && cx.worker.is_out_of_memory()
+    !cx.session.must_obey() && cx.worker.is_out_of_memory()
 }
 
 pub fn run_script(

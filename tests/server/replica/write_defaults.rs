@@ -74,5 +74,17 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
             check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:9]"));
         }
     }
-    check(&mut client, "REPLICAOF NO ONE\nBF.ADD own a\nBF.INFO own EXPANSION => [nil]");
+    // A replica that lags gets a write of Redis from the backlog of a promoted Cairn.
+    let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
+    chained.client().run(&format!("REPLICAOF 127.0.0.1 {}", unreachable.local_addr().expect("an address").port()));
+    stream.write_all(encode("BF.ADD last a").as_bytes()).expect("send the stream");
+    client.wait_for("EXISTS last", &Reply::Integer(1));
+    check(&mut client, "REPLICAOF NO ONE\nBF.ADD own a");
+    let full_syncs = client.info("stats", "sync_full");
+    follow(&mut chained.client(), &replica);
+    for server in [&replica, &chained] {
+        server.client().wait_for("EXISTS own", &Reply::Integer(1));
+        check(&mut server.client(), "BF.INFO last CAPACITY => [:9]\nBF.INFO own EXPANSION => [nil]");
+    }
+    assert_eq!(client.info("stats", "sync_full"), full_syncs);
 }

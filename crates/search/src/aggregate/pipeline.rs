@@ -269,7 +269,9 @@ impl Builder<'_> {
         }
         for stage in &mut self.pipeline.stages {
             if let Collection::Rows(arrangement) = &mut stage.collection {
-                arrangement.count = arrangement.row_count().map(|count| count.min(rows_max));
+                let sorted_offset = if arrangement.keys.is_empty() { 0 } else { arrangement.offset };
+                let count_max = rows_max.saturating_sub(sorted_offset);
+                arrangement.count = arrangement.row_count().map(|count| count.min(count_max));
             }
         }
     }

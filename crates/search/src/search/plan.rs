@@ -5,7 +5,7 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Context;
+use super::{Context, SegmentView};
 use crate::definition::FieldSet;
 use crate::error::QueryError;
 use crate::place::Circle;
@@ -280,7 +280,11 @@ impl<'c, 's> Planner<'c, 's> {
         if pattern.affix().is_some_and(|affix| affix.len() < limits.affix_bytes_min) {
             return self.finish(step);
         }
-        let end = limits.terms_max.map(|count| self.first_term_after(count, tag_field, pattern)).transpose()?.flatten();
+        let end = limits
+            .terms_max
+            .map(|count| self.first_term_after(count, tag_field, pattern, fields))
+            .transpose()?
+            .flatten();
         if end.is_some() {
             self.context.snapshot.has_truncated_pattern.store(true, Ordering::Relaxed);
         }
@@ -313,13 +317,14 @@ impl<'c, 's> Planner<'c, 's> {
         Ok(if tag_field.is_none() { start.max(dictionary.first_word())..end } else { start..end })
     }
 
-    /// Returns the first matching term beyond the limit `count`, or `None` if all terms fit. The terms of removed
-    /// documents do not count. So the result does not depend on the time of merges.
+    /// Returns the first matching term beyond the limit `count`, or `None` if all terms fit. A term counts only if a
+    /// present document has it in one of `fields`. So the result does not depend on the time of merges.
     fn first_term_after(
         &self,
         count: usize,
         tag_field: Option<usize>,
         pattern: &Pattern,
+        fields: FieldSet,
     ) -> Result<Option<&'s [u8]>, QueryError> {
         // A query has at most `TERMS_MAX` terms. This limits the memory of `first`.
         let count = count.min(TERMS_MAX + 1);
@@ -331,7 +336,7 @@ impl<'c, 's> Planner<'c, 's> {
                     break;
                 }
                 let is_match = !text.is_empty() && pattern.matches(text, &self.context.meter)?;
-                if is_match && self.live_count(segment, dictionary.postings(index))? > 0 {
+                if is_match && self.live_count(segment, dictionary.postings(index), fields)? > 0 {
                     first.insert(text);
                 }
                 if first.len() > count + 1 {
@@ -342,12 +347,17 @@ impl<'c, 's> Planner<'c, 's> {
         Ok(first.into_iter().nth(count))
     }
 
-    /// Returns the number of postings whose documents are not removed.
-    fn live_count(&self, segment: usize, postings: Postings<'_>) -> Result<usize, QueryError> {
-        let (removed, mut count) = (&self.context.segments[segment].part.removed, postings.len());
-        if removed.count > 0 {
+    /// Returns the number of postings that are in one of `fields`, and whose documents are not removed.
+    fn live_count(&self, segment: usize, postings: Postings<'_>, fields: FieldSet) -> Result<usize, QueryError> {
+        let SegmentView { part, inverted } = self.context.segments[segment];
+        let mut count = postings.len();
+        if part.removed.count > 0 || fields != FieldSet::MAX {
             self.context.meter.spend(count)?;
-            postings.for_each(|posting| count -= usize::from(removed.documents.contains(posting.document())));
+            postings.for_each(|posting| {
+                let is_in_fields =
+                    fields == FieldSet::MAX || inverted.field_sets[posting.field_set() as usize] & fields != 0;
+                count -= usize::from(!is_in_fields || part.removed.documents.contains(posting.document()));
+            });
         }
         Ok(count)
     }
@@ -356,7 +366,7 @@ impl<'c, 's> Planner<'c, 's> {
     fn finish(&self, mut step: TermsStep<'s>) -> Result<StepKind<'s>, QueryError> {
         step.lists.sort_by_key(|list| list.segment);
         for list in step.lists.iter().filter(|_| self.needs_scores) {
-            step.terms[list.term].document_count += self.live_count(list.segment, list.postings)?;
+            step.terms[list.term].document_count += self.live_count(list.segment, list.postings, FieldSet::MAX)?;
         }
         Ok(StepKind::Terms(step))
     }
