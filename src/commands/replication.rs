@@ -6,7 +6,6 @@ pub(super) mod valkey_stream;
 use std::sync::Arc;
 
 use super::arguments::ArgumentReader;
-use cairn_json::Dialect;
 
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
@@ -132,10 +131,9 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Replies with the write defaults that this server has used for the writes of Redis. The map is empty if there are none.
+/// Replies with the write defaults that this server has used for the writes in its stream.
 fn reply_write_defaults(cx: &mut Cx<'_>) {
-    let own = || (cx.engine().json_dialect_of_stream() == Dialect::Redis8).then(|| cx.config().clone());
-    let Some(config) = cx.engine().write_defaults_of_primary().or_else(own) else { return cx.reply.map(0) };
+    let config = cx.engine().write_defaults_of_stream();
     cx.reply.map(write_defaults::directives().count());
     for directive in write_defaults::directives() {
         cx.reply.bulk_text(directive.name);

@@ -13,6 +13,11 @@ pub fn directives() -> impl Iterator<Item = &'static Directive> {
     DIRECTIVES.iter().filter(|directive| directive.has_flag(WRITE_DEFAULT))
 }
 
+/// Returns true if a write default has different values in the two configurations.
+pub fn differ(one: &Config, other: &Config) -> bool {
+    directives().any(|directive| directive.differs(one, other))
+}
+
 /// Returns a copy of `own` with the values from `words`, which has pairs of name and value. Skips other directives and
 /// invalid values.
 pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
@@ -32,7 +37,7 @@ pub fn replace(own: &Config, words: &[Vec<u8>]) -> Config {
     config
 }
 
-/// Redis shows a fraction with six decimals. If `own` gives the same text, it is probably the exact value.
+/// Returns true if `shown` is `own` rounded to six decimals, as Redis shows it. Then `own` is probably the exact value.
 fn is_rounded(shown: &[u8], own: &str) -> bool {
     own.parse::<f64>().is_ok_and(|own| format!("{own:.6}").as_bytes() == shown)
 }

@@ -61,7 +61,7 @@ impl<'a> Cx<'a> {
     /// Calls `read` with the write defaults. A command from the primary gets the values of the primary.
     #[inline]
     pub fn write_defaults<R>(&self, read: impl FnOnce(&Config) -> R) -> R {
-        let of_primary = self.session.relay_buffer.as_ref().and_then(|_| self.engine().write_defaults_of_primary());
+        let of_primary = self.session.relay_buffer.as_ref().and_then(|_| self.engine().use_write_defaults_of_primary());
         read(of_primary.as_ref().unwrap_or(self.config()))
     }
 

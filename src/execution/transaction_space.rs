@@ -85,8 +85,8 @@ struct Value {
 
 /// Returns the log space for the values that a transaction copies or computes, or `None` if the log needs no value.
 fn copied_bytes(cx: &mut Cx<'_>, transaction: &Transaction, measure: Measure) -> Option<usize> {
-    // The values that earlier commands have stored, by the name of the key. The database does not count, because a
-    // command can store a value in another one.
+    // The values that earlier commands have stored, by the name of the key. The map ignores the database, because
+    // COPY and MOVE can write to another one.
     let (mut stored, mut total) = (HashMap::<&[u8], Value>::new(), None);
     let is_wanted = |command: &Command| command.has(COPIES_VALUE | STORES_RESULT);
     for_each_request(cx, transaction, is_wanted, |cx, command, args| {
@@ -102,7 +102,7 @@ fn copied_bytes(cx: &mut Cx<'_>, transaction: &Transaction, measure: Measure) ->
         if !stays_in_slot || largest.is_series && sources[0] != target {
             *total.get_or_insert(0) += values.iter().map(|value| value.log_bytes).sum::<usize>();
         }
-        // With the sum, a chain of unions with equal members would give far too high a total.
+        // Assume that a result is as large as its largest source. The sum would overestimate repeated unions.
         stored.insert(target, largest);
     });
     total

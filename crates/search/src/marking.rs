@@ -44,7 +44,9 @@ impl<'q> Marker<'q> {
                 Kind::Word { word, stems, sound, .. } => {
                     marker.terms.extend(stems.iter().chain(sound).chain([word]).map(Vec::as_slice));
                 }
-                Kind::Words { pattern, .. } => marker.patterns.push(pattern),
+                Kind::Words { pattern, .. } if !pattern.is_shorter_affix(query.pattern_limits.affix_bytes_min) => {
+                    marker.patterns.push(pattern)
+                }
                 _ => {}
             }
             !matches!(kind, Kind::Not(_))

@@ -171,7 +171,8 @@ impl Runner<'_, '_> {
 pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
     ReplyError::new("ERR this command needs other shards, so it cannot run in a transaction or a script");
 
-/// The deadline of a query, and the warnings for its reply. The time for which it waits for a new index does not count.
+/// The deadline of a query, and the warnings for its reply.
+/// The time for which the query waits for a new index does not count.
 #[derive(Default)]
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,

@@ -311,6 +311,8 @@ fn directives_limit_patterns() {
     for (query, expected) in [("a*", ":0"), ("*z", ":0"), ("@g:{a*|xa*}", ":1 xab"), ("\"w'x*'\"", ":1 xab")] {
         assert_eq!(found(&mut server, query), expected, "{query}");
     }
+    run(&mut server, "HSET two t \"x1 y1\"");
+    assert!(run(&mut server, "FT.SEARCH i x*|y1 HIGHLIGHT").ends_with(" x1 <b>y1</b>"));
     run(&mut server, "CONFIG SET search-max-prefix-expansions 2");
     for query in ["ab*", "*ab*", "%abx%", "@g:{ab*}"] {
         assert_eq!(found(&mut server, query), ":2 ab abc", "{query}");

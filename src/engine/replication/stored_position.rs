@@ -6,7 +6,7 @@
 //! | function | when | next sync | sync after a restart |
 //! |---|---|---|---|
 //! | `Engine::require_full_sync` | the data set changes outside of the stream | full | full |
-//! | `ReplicationStream::forget_position` | the files fail | partial | full |
+//! | `ReplicationStream::forget_position` | the files fail, or the stream needs the write defaults of Redis | partial | full |
 //! | `Engine::note_inexact_copy` | a replica differs from its stream | partial | full |
 //! | `ReplicationStream::stop_storing` | the log is detached | partial | partial, with this log |
 

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 
 use super::{OPTIONS, follow};
 use crate::replication::wait_for_link;
-use crate::support::{Reply, Server, check};
+use crate::support::{DataDirectory, Reply, Server, check};
 
 fn encode(line: &str) -> String {
     let words: Vec<String> = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
@@ -87,4 +87,31 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
         check(&mut server.client(), "BF.INFO last CAPACITY => [:9]\nBF.INFO own EXPANSION => [nil]");
     }
     assert_eq!(client.info("stats", "sync_full"), full_syncs);
+}
+
+#[test]
+fn a_restart_keeps_no_backlog_that_needs_the_directives_of_redis() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let follow_listener = |server: &Server, listener: &TcpListener| {
+        server.client().run(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()))
+    };
+    let directory = DataDirectory::new();
+    let (replica, lagging) = (Server::start_on(&directory, OPTIONS), Server::start_with(OPTIONS));
+    check(&mut replica.client(), "SAVE");
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(&replica, &listener);
+    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    wait_for_link(&mut replica.client());
+    follow(&mut lagging.client(), &replica);
+    wait_for_link(&mut lagging.client());
+    follow_listener(&lagging, &unreachable);
+    stream.write_all(encode("BF.ADD bloom a").as_bytes()).expect("send the stream");
+    replica.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+    check(&mut replica.client(), "REPLICAOF NO ONE");
+
+    let promoted = replica.kill_and_restart(&directory, OPTIONS);
+    follow(&mut lagging.client(), &promoted);
+    lagging.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+    check(&mut lagging.client(), "BF.INFO bloom CAPACITY => [:9]");
 }

@@ -277,7 +277,7 @@ impl<'c, 's> Planner<'c, 's> {
         fields: FieldSet,
     ) -> Result<StepKind<'s>, QueryError> {
         let (mut step, limits) = (TermsStep { is_expansion: true, ..TermsStep::default() }, self.limits);
-        if pattern.affix().is_some_and(|affix| affix.len() < limits.affix_bytes_min) {
+        if pattern.is_shorter_affix(limits.affix_bytes_min) {
             return self.finish(step);
         }
         let end = limits

@@ -48,12 +48,9 @@ impl Pattern {
         Pattern::Fuzzy(characters(word).into_vec(), distance)
     }
 
-    /// Returns the text of a prefix, a suffix or an infix.
-    pub fn affix(&self) -> Option<&[u8]> {
-        match self {
-            Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text) => Some(text),
-            Pattern::Exact(_) | Pattern::Wildcard(_) | Pattern::Fuzzy(..) => None,
-        }
+    /// Returns true for a prefix, a suffix or an infix with fewer than `bytes` bytes.
+    pub fn is_shorter_affix(&self, bytes: usize) -> bool {
+        matches!(self, Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text) if text.len() < bytes)
     }
 
     /// Returns bytes with which each matching term begins.
