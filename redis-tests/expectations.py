@@ -168,7 +168,11 @@ EXPECTATIONS = (
                 "        set skip_configs {\n"
                 "            cluster-databases unixsocketgroup mptcp repl-mptcp rdma-rx-size rdma-completion-vector\n"
                 "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n"
-                "            metrics-port metrics-bind maxmemory-default-percent\n",
+                "            metrics-port metrics-bind maxmemory-default-percent\n"
+                "            search-multi-text-slop search-workers-priority-bias-threshold search-threads\n"
+                "            search-io-threads search-no-gc search-gc-scan-size search-bg-index-sleep-gap\n"
+                "            search-max-doctablesize search-no-mem-pools search-raw-docid-encoding search-ext-load\n"
+                "            search-tiered-hnsw-buffer-limit search-partial-indexed-docs search-friso-ini\n",
             ),
         ),
     ),
