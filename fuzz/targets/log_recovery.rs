@@ -442,6 +442,10 @@ fn resume_stream(input: &mut Input<'_>) {
             }
         }
     }
+    let words = (0..input.byte() % 5).map(|_| input.bytes(255).to_vec()).collect();
+    if writer.set_write_defaults(Some(words)).is_err() {
+        return;
+    }
     for _ in 0..input.byte() % 3 {
         // Damage a word near the start of the file, or near the start of the first queue.
         let at = [0, 1152 + LANES as u64 * 128 + 65_536][usize::from(input.byte() % 2)] + u64::from(input.byte()) * 8;

@@ -10,7 +10,6 @@ use super::arguments::ArgumentReader;
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
-use crate::config::write_defaults;
 use crate::engine::clients::session::{AckSocketStep, BlockedOn};
 use crate::engine::replication::Replica;
 use crate::execution::admission::LOADING_DATA_SET;
@@ -71,13 +70,20 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.session.is_connected_replica() {
         return Ok(());
     }
-    let announced = cx.session.replica.as_ref().and_then(|replica| replica.options.lock().announced_dialect);
-    if announced.is_some_and(|dialect| dialect != cx.engine().json_dialect_of_stream()) {
+    if has_outdated_announcement(cx) {
         return Err(PsyncError::NewPrimary.into());
     }
     cx.engine().check_replica_data(cx.session, &request)?;
     cx.session.blocked_on = Some(BlockedOn::Psync(request));
     Ok(())
+}
+
+/// Returns true if the JSON dialect or the write defaults have changed since this server told them to the replica.
+fn has_outdated_announcement(cx: &Cx<'_>) -> bool {
+    let Some(replica) = &cx.session.replica else { return false };
+    let (engine, options) = (cx.engine(), replica.options.lock());
+    options.announced_dialect.is_some_and(|dialect| dialect != engine.json_dialect_of_stream())
+        || options.announced_write_defaults.as_ref().is_some_and(|words| *words != engine.write_defaults_for_replicas())
 }
 
 /// REPLCONF option value [option value ...]. ACK, GETACK and JSON-RESULTS have no reply. HISTORY returns the
@@ -131,13 +137,13 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Replies with the write defaults that this server has used for the writes in its stream.
+/// Replies with the write defaults of the stream. Remembers them, so that PSYNC can detect a change.
 fn reply_write_defaults(cx: &mut Cx<'_>) {
-    let config = cx.engine().write_defaults_of_stream();
-    cx.reply.map(write_defaults::directives().count());
-    for directive in write_defaults::directives() {
-        cx.reply.bulk_text(directive.name);
-        cx.reply.bulk(&directive.value(&config));
+    let words = cx.engine().write_defaults_for_replicas();
+    cx.reply.map(words.len() / 2);
+    words.iter().for_each(|word| cx.reply.bulk(word));
+    if let Some(replica) = &cx.session.replica {
+        replica.options.lock().announced_write_defaults = Some(words);
     }
 }
 

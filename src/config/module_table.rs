@@ -57,6 +57,7 @@ section "Indexes" {
         Supported;
     /// With `return`, FT.SEARCH and FT.AGGREGATE reply with a part of their results after the timeout, or if a shard
     /// does not answer. Only RESP3 has a warning for this. The default of Redis is `return`.
+    /// `return-strict` is the same as `return`.
     search_on_timeout: OnTimeout = OnTimeout::Fail, "search-on-timeout", Enum(OnTimeout::NAMES), [MUTABLE], Supported;
     /// Milliseconds after which a query without the option TIMEOUT ends. 0 means never. Redis has 500.
     search_timeout: u64 = 10_000, "search-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;

@@ -9,13 +9,26 @@ use super::directive::{Directive, ParseState, WRITE_DEFAULT};
 use super::live::assign_value;
 use super::table::{Config, DIRECTIVES};
 
+/// Pairs of name and value.
+pub type Words = Vec<Vec<u8>>;
+
 pub fn directives() -> impl Iterator<Item = &'static Directive> {
     DIRECTIVES.iter().filter(|directive| directive.has_flag(WRITE_DEFAULT))
 }
 
-/// Returns true if a write default has different values in the two configurations.
-pub fn differ(one: &Config, other: &Config) -> bool {
-    directives().any(|directive| directive.differs(one, other))
+/// Returns all write defaults.
+pub fn words(config: &Config) -> Words {
+    words_of(directives(), config)
+}
+
+/// Returns the write defaults that differ from those of the default configuration.
+pub fn changed_words(config: &Config) -> Words {
+    let default = Config::default();
+    words_of(directives().filter(|directive| directive.differs(config, &default)), config)
+}
+
+fn words_of(directives: impl Iterator<Item = &'static Directive>, config: &Config) -> Words {
+    directives.flat_map(|directive| [directive.name.into(), directive.value(config)]).collect()
 }
 
 /// Returns a copy of `own` with the values from `words`, which has pairs of name and value. Skips other directives and

@@ -61,8 +61,10 @@ impl<'a> Cx<'a> {
     /// Calls `read` with the write defaults. A command from the primary gets the values of the primary.
     #[inline]
     pub fn write_defaults<R>(&self, read: impl FnOnce(&Config) -> R) -> R {
-        let of_primary = self.session.relay_buffer.as_ref().and_then(|_| self.engine().use_write_defaults_of_primary());
-        read(of_primary.as_ref().unwrap_or(self.config()))
+        match self.session.relay_buffer {
+            Some(_) => self.engine().read_write_defaults_of_primary(self.config(), read),
+            None => read(self.config()),
+        }
     }
 
     /// Returns the length in bytes up to which a command may extend a string. Commands from a primary or an imported

@@ -99,7 +99,7 @@ fn copied_bytes(cx: &mut Cx<'_>, transaction: &Transaction, measure: Measure) ->
         let values: Vec<Value> = sources.iter().map(value_of).collect();
         let Some(largest) = values.iter().copied().max_by_key(|value| value.log_bytes) else { return };
         let stays_in_slot = command.has(COPIES_VALUE) && SlotId::of_key(sources[0]) == SlotId::of_key(target);
-        if !stays_in_slot || largest.is_series && sources[0] != target {
+        if !stays_in_slot || (largest.is_series && sources[0] != target) {
             *total.get_or_insert(0) += values.iter().map(|value| value.log_bytes).sum::<usize>();
         }
         // Assume that a result is as large as its largest source. The sum would overestimate repeated unions.

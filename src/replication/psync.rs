@@ -106,7 +106,7 @@ impl PsyncRequest {
 pub enum PsyncError {
     InTransaction,
     PrimaryDown,
-    /// The dialect of JSON writes has changed during the handshake.
+    /// The dialect of JSON writes or the write defaults have changed during the handshake.
     NewPrimary,
     MayLackWrites,
     OlderThanReplica,

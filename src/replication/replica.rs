@@ -240,9 +240,8 @@ impl Handshake {
             HandshakeStep::Capabilities => {
                 let name = line.strip_prefix(b"+OK ");
                 self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
-                // After a promotion, the backlog of a Cairn still has the writes of its old primary.
-                let may_get_backlog = self.json_dialect == Some(Dialect::Cairn) && self.info.history.end.offset > 0;
-                if may_get_backlog || self.json_dialect == Some(Dialect::Redis8) {
+                // After a promotion, the stream of a Cairn still has the writes of its old primary.
+                if matches!(self.json_dialect, Some(Dialect::Cairn | Dialect::Redis8)) {
                     return Ok(self.ask_for_write_defaults(&["REPLCONF", WRITE_DEFAULTS_OPTION, "?"]));
                 }
             }
@@ -532,6 +531,7 @@ mod tests {
             (&["+OK", "-ERR what", "+OK"][..], "CONFIG GET bf-error-rate ", &array[..], Some(&words[..])),
             (&["+OK", "-ERR what", "+OK"], "CONFIG GET bf-error-rate ", &["-NOPERM no"], None),
             (&["+OK redis8", "+OK"], "REPLCONF write-defaults ?", &array, Some(&words)),
+            (&["+OK cairn", "+OK"], "REPLCONF write-defaults ?", &array, Some(&words)),
         ] {
             let lines = [&["+PONG", "+OK"], replies, answer].concat();
             let sent = run_handshake(replica_info(), &lines);

@@ -6,6 +6,7 @@ use super::primary_start::ReplicaHistory;
 use super::slot_copy;
 use crate::base::number::parse_i64;
 use crate::base::slot_set::SlotSet;
+use crate::config::write_defaults;
 use crate::rdb::RdbDialect;
 use crate::resp::ReplyError;
 use crate::types::features::{Feature, Features};
@@ -82,6 +83,8 @@ pub struct ReplicaOptions {
     pub supports_series: bool,
     /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
+    /// The reply of this server to [`WRITE_DEFAULTS_OPTION`].
+    pub announced_write_defaults: Option<write_defaults::Words>,
     /// Redis 8 announces `capa rdb-channel-repl`.
     pub is_redis_8: bool,
     /// Valkey 8 and later, and Cairn, announce their version.

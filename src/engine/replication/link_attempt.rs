@@ -96,8 +96,9 @@ impl Engine {
                     link.open_gap(Obstacle::NoPosition);
                 }
             });
-            // The replicas of this server read the new values when they connect again.
             if has_new_defaults {
+                self.store_write_defaults();
+                // The replicas of this server read the new values when they connect again.
                 self.disconnect_replicas();
             }
         }

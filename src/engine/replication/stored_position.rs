@@ -6,7 +6,7 @@
 //! | function | when | next sync | sync after a restart |
 //! |---|---|---|---|
 //! | `Engine::require_full_sync` | the data set changes outside of the stream | full | full |
-//! | `ReplicationStream::forget_position` | the files fail, or the stream needs the write defaults of Redis | partial | full |
+//! | `ReplicationStream::forget_position` | the files fail | partial | full |
 //! | `Engine::note_inexact_copy` | a replica differs from its stream | partial | full |
 //! | `ReplicationStream::stop_storing` | the log is detached | partial | partial, with this log |
 
@@ -125,7 +125,7 @@ impl Engine {
         self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
         let catalog_digest = self.catalog.current().digest();
-        // Keep the ids locked, so that no change of them is missing in the file.
+        // Keep the ids locked, so that no change of them or of the write defaults is missing in the file.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
             blocks,
@@ -134,6 +134,7 @@ impl Engine {
             ids: ids.encode(),
             catalog_digest,
             newer_writes: self.replication.replicas.older.newer_writes(),
+            write_defaults: self.replication.role.write_defaults.to_stored(),
             ..StreamHeader::default()
         };
         if let Err(error) = self.feeds.replication_stream.store(|end| start(&*log, header, end)) {
@@ -182,6 +183,7 @@ impl Engine {
         self.replication.role.selected_db.store(stream.database, Ordering::Relaxed);
         self.feeds.replication_stream.resume(&stream, self.config.load().repl_backlog_size);
         self.replication.replicas.older.resume(stored.newer_writes, stream.end());
+        self.replication.role.write_defaults.resume(stored.write_defaults.as_deref());
         self.store_stream(|log, mut header, _| {
             StreamFile::keep_old_position(storage)?;
             let file = log.open_stream_file()?;

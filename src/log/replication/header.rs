@@ -1,5 +1,7 @@
 //! The header of the file `replication`: the values that change seldom.
 
+use std::io;
+
 use bytes::{Buf, BufMut};
 
 use super::HEADER_BYTES;
@@ -37,6 +39,8 @@ pub struct StreamHeader {
     /// Digest of the catalog of the data set. 0 if it is unknown.
     pub catalog_digest: u64,
     pub newer_writes: NewerWrites,
+    /// Names and values of the directives with which a Redis primary has run its writes. `None` if they are unknown.
+    pub write_defaults: Option<Vec<Vec<u8>>>,
 }
 
 /// Describes the writes in the stream that an older replica cannot run.
@@ -56,7 +60,8 @@ impl NewerWrites {
 }
 
 impl StreamHeader {
-    pub(super) fn encode(&self, lanes: usize) -> Vec<u8> {
+    /// Fails if the write defaults do not fit.
+    pub(super) fn encode(&self, lanes: usize) -> io::Result<Vec<u8>> {
         let mut bytes = MAGIC.to_vec();
         bytes.put_u32_le(VERSION);
         bytes.put_u32_le(lanes as u32);
@@ -64,10 +69,8 @@ impl StreamHeader {
         bytes.put_u64_le(self.base_records);
         bytes.put_u64_le(self.synced_records.unwrap_or(NOT_SYNCED));
         bytes.put_u32_le(self.blocks);
-        for text in [&self.boot_id, &self.ids] {
-            bytes.put_u16_le(text.len() as u16);
-            bytes.put_slice(text);
-        }
+        put_text(&mut bytes, &self.boot_id);
+        put_text(&mut bytes, &self.ids);
         bytes.put_u64_le(self.salt);
         bytes.put_u64_le(self.catalog_digest);
         // The high byte comes last. Earlier releases leave it 0.
@@ -76,9 +79,16 @@ impl StreamHeader {
         bytes.put_u64_le(self.newer_writes.end_offset);
         bytes.put_u8(high);
         assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
+        if let Some(words) = &self.write_defaults {
+            bytes.put_u16_le(1 + words.len() as u16);
+            words.iter().for_each(|word| put_text(&mut bytes, word));
+            if bytes.len() > CHECKSUM_AT {
+                return Err(io::Error::other("the ts-compaction-policy of the primary is too long"));
+            }
+        }
         bytes.resize(CHECKSUM_AT, 0);
         bytes.put_u32_le(crc32fast::hash(&bytes));
-        bytes
+        Ok(bytes)
     }
 
     /// Returns the header and the layout, or `None` if the bytes are invalid or have an unknown version.
@@ -96,14 +106,14 @@ impl StreamHeader {
         let (first_offset, base_records) = (rest.get_u64_le(), rest.get_u64_le());
         let synced_records = Some(rest.get_u64_le()).filter(|records| *records != NOT_SYNCED);
         let blocks = Some(rest.get_u32_le()).filter(|blocks| *blocks > 0)?;
-        let mut text = || {
-            let length = usize::from(rest.try_get_u16_le().ok()?);
-            rest.split_off(..length).map(<[u8]>::to_vec)
-        };
-        let (boot_id, ids) = (text()?, text()?);
+        let (boot_id, ids) = (get_text(&mut rest)?, get_text(&mut rest)?);
         let (salt, catalog_digest) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         let (low, end_offset, high) = (rest.try_get_u8().ok()?, rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
         let newer_writes = NewerWrites { features: u16::from_le_bytes([low, high]), end_offset };
+        let write_defaults = match rest.try_get_u16_le().ok()?.checked_sub(1) {
+            Some(count) => Some((0..count).map(|_| get_text(&mut rest)).collect::<Option<_>>()?),
+            None => None,
+        };
         Some((
             StreamHeader {
                 blocks,
@@ -115,8 +125,50 @@ impl StreamHeader {
                 salt,
                 catalog_digest,
                 newer_writes,
+                write_defaults,
             },
             layout,
         ))
+    }
+}
+
+fn put_text(bytes: &mut Vec<u8>, text: &[u8]) {
+    bytes.put_u16_le(text.len() as u16);
+    bytes.put_slice(text);
+}
+
+fn get_text(rest: &mut &[u8]) -> Option<Vec<u8>> {
+    let length = usize::from(rest.try_get_u16_le().ok()?);
+    rest.split_off(..length).map(<[u8]>::to_vec)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header_with(words: Option<&[&str]>) -> StreamHeader {
+        let write_defaults = words.map(|words| words.iter().map(|word| word.as_bytes().to_vec()).collect());
+        StreamHeader { blocks: 2, write_defaults, ..StreamHeader::default() }
+    }
+
+    #[test]
+    fn write_defaults_have_a_fixed_encoding() {
+        for (words, expected) in [
+            (None, &b"\0\0"[..]),
+            (Some(&[][..]), b"\x01\0"),
+            (Some(&["bf-initial-size", "9"]), b"\x03\0\x0f\0bf-initial-size\x01\09"),
+        ] {
+            let header = header_with(words);
+            let bytes = header.encode(1).unwrap();
+            assert_eq!(&bytes[74..74 + expected.len()], expected);
+            assert_eq!(StreamHeader::decode(&bytes.try_into().unwrap()).unwrap().0, header);
+        }
+    }
+
+    #[test]
+    fn write_defaults_that_do_not_fit_are_refused() {
+        for bytes in [HEADER_BYTES, 1 << 16] {
+            assert!(header_with(Some(&["ts-compaction-policy", &"x".repeat(bytes)])).encode(1).is_err());
+        }
     }
 }

@@ -82,7 +82,7 @@ impl StreamWriter {
     }
 
     fn write_header(&self) -> io::Result<()> {
-        self.file.file.write_at(&self.header.encode(self.file.lanes), 0)
+        self.file.file.write_at(&self.header.encode(self.file.lanes)?, 0)
     }
 
     pub fn set_ids(&mut self, ids: Vec<u8>) -> io::Result<()> {
@@ -92,6 +92,11 @@ impl StreamWriter {
 
     pub fn set_catalog_digest(&mut self, digest: u64) -> io::Result<()> {
         self.header.catalog_digest = digest;
+        self.write_header()
+    }
+
+    pub fn set_write_defaults(&mut self, words: Option<Vec<Vec<u8>>>) -> io::Result<()> {
+        self.header.write_defaults = words;
         self.write_header()
     }
 

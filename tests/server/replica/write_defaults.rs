@@ -14,6 +14,10 @@ fn encode(line: &str) -> String {
     format!("*{}\r\n{}", words.len(), words.concat())
 }
 
+fn follow_listener(server: &Server, listener: &TcpListener) {
+    server.client().run(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
+}
+
 /// Answers a handshake as Redis 8 does, and sends `snapshot`. Without one, offers a partial sync. Returns the socket
 /// for the stream.
 fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<&[u8]>) -> TcpStream {
@@ -76,7 +80,7 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
     }
     // A replica that lags gets a write of Redis from the backlog of a promoted Cairn.
     let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
-    chained.client().run(&format!("REPLICAOF 127.0.0.1 {}", unreachable.local_addr().expect("an address").port()));
+    follow_listener(&chained, &unreachable);
     stream.write_all(encode("BF.ADD last a").as_bytes()).expect("send the stream");
     client.wait_for("EXISTS last", &Reply::Integer(1));
     check(&mut client, "REPLICAOF NO ONE\nBF.ADD own a");
@@ -90,28 +94,52 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
 }
 
 #[test]
-fn a_restart_keeps_no_backlog_that_needs_the_directives_of_redis() {
+fn the_backlog_keeps_the_directives_of_redis_through_promotions_and_restarts() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
-    let follow_listener = |server: &Server, listener: &TcpListener| {
-        server.client().run(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()))
-    };
-    let directory = DataDirectory::new();
-    let (replica, lagging) = (Server::start_on(&directory, OPTIONS), Server::start_with(OPTIONS));
+    let directories = [DataDirectory::new(), DataDirectory::new(), DataDirectory::new()];
+    let servers = directories.each_ref().map(|directory| Server::start_on(directory, OPTIONS));
+    let (first, lagging) = (&servers[0], &servers[1..]);
+    check(&mut first.client(), "SAVE");
+    let snapshot = fs::read(first.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(first, &listener);
+    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    wait_for_link(&mut first.client());
+    for server in lagging {
+        follow(&mut server.client(), first);
+        wait_for_link(&mut server.client());
+        follow_listener(server, &unreachable);
+    }
+    stream.write_all(encode("BF.ADD bloom a").as_bytes()).expect("send the stream");
+    first.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+
+    // Each server gets the write from the backlog of the one before it.
+    let mut primary: Option<Server> = None;
+    for (server, directory) in servers.into_iter().zip(&directories) {
+        if let Some(primary) = &primary {
+            follow(&mut server.client(), primary);
+            server.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+            assert_eq!(primary.client().info("stats", "sync_full"), "0");
+        }
+        check(&mut server.client(), "BF.INFO bloom CAPACITY => [:9]\nREPLICAOF NO ONE");
+        primary = Some(server.kill_and_restart(directory, OPTIONS));
+    }
+}
+
+#[test]
+fn psync_is_refused_if_the_directives_change_during_the_handshake() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let replica = Server::start_with(OPTIONS);
     check(&mut replica.client(), "SAVE");
     let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
     follow_listener(&replica, &listener);
-    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    let stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
     wait_for_link(&mut replica.client());
-    follow(&mut lagging.client(), &replica);
-    wait_for_link(&mut lagging.client());
-    follow_listener(&lagging, &unreachable);
-    stream.write_all(encode("BF.ADD bloom a").as_bytes()).expect("send the stream");
-    replica.client().wait_for("EXISTS bloom", &Reply::Integer(1));
-    check(&mut replica.client(), "REPLICAOF NO ONE");
-
-    let promoted = replica.kill_and_restart(&directory, OPTIONS);
-    follow(&mut lagging.client(), &promoted);
-    lagging.client().wait_for("EXISTS bloom", &Reply::Integer(1));
-    check(&mut lagging.client(), "BF.INFO bloom CAPACITY => [:9]");
+    let mut chained = replica.client();
+    check(&mut chained, "REPLCONF listening-port 1\nREPLCONF write-defaults ?");
+    drop(stream);
+    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 8", None);
+    stream.write_all(encode("SET done 1").as_bytes()).expect("send the stream");
+    replica.client().wait_for("EXISTS done", &Reply::Integer(1));
+    check(&mut chained, "PSYNC ? -1 => -NOMASTERLINK Can't SYNC: my primary has changed. Try again");
 }

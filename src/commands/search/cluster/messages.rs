@@ -12,6 +12,7 @@ use crate::resp::Protocol;
 
 /// The version of the message format. Increase it if the encoding of a question or a part changes.
 const FORMAT: u64 = 6;
+/// The encoding of `None` for a limit.
 const MISSING_LIMIT: u64 = u64::MAX;
 
 /// What a shard needs beside the arguments of the client.

@@ -135,6 +135,10 @@ impl ReplicationStream {
         self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
     }
 
+    pub fn store_write_defaults(&self, words: Option<Vec<Vec<u8>>>) {
+        self.change(|state| state.with_writer(|writer| writer.set_write_defaults(words)));
+    }
+
     /// Stores the digest of the catalog, if the stream is stored.
     pub fn store_catalog(&self, digest: impl FnOnce() -> u64) {
         if self.is_stored() {
