@@ -258,10 +258,6 @@ impl Journal {
     #[inline]
     pub fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         self.core.health.check_writable()?;
-        if bytes > self.core.options.preallocate_bytes && bytes <= EFFECT_BYTES_MAX {
-            let checked = self.core.check_space_for_large_change(lane, bytes);
-            checked.map_err(|error| self.core.handle_error("reserving space for a large change", &error))?;
-        }
         self.reserve_space(lane, bytes)
     }
 
@@ -282,6 +278,9 @@ impl Journal {
         let core = &*self.core;
         if bytes > EFFECT_BYTES_MAX {
             return Err(JournalError::TooLarge);
+        } else if bytes > core.options.preallocate_bytes {
+            let checked = core.check_space_for_large_change(lane, bytes);
+            checked.map_err(|error| core.handle_error("reserving space for a large change", &error))?;
         }
         let lane = &core.lanes[lane];
         if lane.has_headroom() && bytes <= lane::headroom_bytes(core) {

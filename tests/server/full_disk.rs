@@ -562,6 +562,25 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
     check(&mut client, "MULTI\nINCR count\nRENAME {a}other moved\nEXEC => [:2 +OK]");
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_large_script_leaves_space_for_its_checkpoint() {
+    const SCRIPT: &str = "for i = 1, 300 do redis.call('copy', KEYS[1], 'copy' .. i) end";
+    let Some(disk) = small_disk("a_large_script_leaves_space", 200 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    for value_bytes in [10 << 20, 1 << 20] {
+        wait_until("writes work", || !client.command(&["SET", "large", &"v".repeat(value_bytes)]).is_error());
+        assert!(client.command(&["EVAL", SCRIPT, "1", "large"]).is_error());
+        check(&mut client, "EXISTS copy1 copy300 => :1");
+        wait_until("the copies can be deleted", || !client.run("FLUSHALL").is_error());
+        client.run("BGREWRITEAOF");
+        wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    }
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+}
+
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page
 /// that was written to the disk: they write it to a new place the next time.
 fn punch_holes(log: &Path) {

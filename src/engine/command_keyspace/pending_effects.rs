@@ -100,8 +100,8 @@ impl<'a> PendingEffects<'a> {
     /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change
     /// nothing if the call fails.
     ///
-    /// After its first change, a transaction or script may also use the last free space. This helps it to finish all of
-    /// its changes. After a failure, all its later writes fail too, because they can depend on the refused one.
+    /// After its first change, a transaction or script may use preallocated space even on a full disk, so that it can
+    /// finish. After a failure, all its later writes fail too, because they can depend on the refused one.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
         self.try_reserve(bytes).inspect_err(|refusal| self.refusal = Some(*refusal))
     }
