@@ -6,6 +6,7 @@ use super::directive::Support::{self, NoEffect};
 pub(super) const OWN_SEARCH_THREADS: Support = NoEffect("Queries and indexes start threads as they need them.");
 pub(super) const NO_SEARCH_GC: Support = NoEffect("Background merges free the memory of removed documents.");
 pub(super) const OWN_INDEXES: Support = NoEffect("Cairn builds and reads its indexes in another way.");
+pub(super) const NO_TRIM_DELAY: Support = NoEffect("A query asks the new owner of a slot that has moved.");
 pub(super) const OWN_SHARD_LINKS: Support =
     NoEffect("A node connects to a shard when a query needs it. search-timeout limits the wait.");
 
@@ -149,6 +150,29 @@ section "Indexes" {
     /// Read the unions of an intersection last.
     search_prioritize_intersect_union_children: bool = false, "search-_prioritize-intersect-union-children", Bool,
         [MUTABLE HIDDEN], OWN_INDEXES;
+    /// The share of maxmemory, in percent, at which the build of an index stops.
+    search_bg_index_mem_pct_thr: u64 = 100, "search-_bg-index-mem-pct-thr", Integer(0, 100), [MUTABLE HIDDEN],
+        OWN_INDEXES;
+    /// Seconds for which such a build waits for memory.
+    search_bg_index_oom_pause_time: u64 = 0, "search-_bg-index-oom-pause-time", Integer(0, UINT_MAX), [MUTABLE HIDDEN],
+        OWN_INDEXES;
+    /// The shortest time in milliseconds for which the keys of a moved slot stay for running queries.
+    search_min_trim_delay_ms: u64 = 2000, "search-_min-trim-delay-ms", Integer(1, UINT_MAX), [MUTABLE HIDDEN],
+        NO_TRIM_DELAY;
+    /// The longest such time.
+    search_max_trim_delay_ms: u64 = 5000, "search-_max-trim-delay-ms", Integer(1, UINT_MAX), [MUTABLE HIDDEN],
+        NO_TRIM_DELAY;
+    /// Milliseconds between two checks for such queries.
+    search_trimming_state_check_delay_ms: u64 = 100, "search-_trimming-state-check-delay-ms", Integer(1, UINT_MAX),
+        [MUTABLE HIDDEN], NO_TRIM_DELAY;
+    /// Run a query on the main thread if its client cannot wait.
+    search_fallback_to_main_thread: bool = true, "search-_fallback-to-main-thread-when-block-client-unavailable", Bool,
+        [MUTABLE HIDDEN], OWN_SEARCH_THREADS;
+    /// Show all search fields in INFO, also without an index.
+    search_info_on_zero_indexes: bool = false, "search-_info-on-zero-indexes", Bool, [MUTABLE HIDDEN],
+        NoEffect("The fields of INFO do not depend on the number of indexes.");
+    /// Check commands as Redis Enterprise does for indexes on disk.
+    search_simulate_in_flex: bool = false, "search-_simulate-in-flex", Bool, [HIDDEN], OWN_INDEXES;
 }
 
 section "Filters" {

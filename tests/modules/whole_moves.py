@@ -221,9 +221,9 @@ def compare_command_lists(redis, cairn):
 
 
 def set_module_directives(redis, cairn):
-    """Each public directive of the modules is known, and takes the value that Redis has."""
+    """Each directive of the modules is known, and takes the value that Redis has."""
     with redis() as peer:
-        lines = peer.client.raw("CONFIG", "GET", "bf-*", "cf-*", "ts-*", "search-[a-z]*").decode().split("\r\n")
+        lines = peer.client.raw("CONFIG", "GET", "bf-*", "cf-*", "ts-*", "search-*").decode().split("\r\n")
     directives = dict(zip(lines[2::4], lines[4::4], strict=True))
     options = [word for name, value in directives.items() for word in (f"--{name}", value)]
     with cairn(*options) as server:
