@@ -5,8 +5,9 @@ pub(super) mod valkey_stream;
 
 use std::sync::Arc;
 
-use super::arguments::ArgumentReader;
+use cairn_json::Dialect;
 
+use super::arguments::ArgumentReader;
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
@@ -83,7 +84,7 @@ fn has_outdated_announcement(cx: &Cx<'_>) -> bool {
     let Some(replica) = &cx.session.replica else { return false };
     let (engine, options) = (cx.engine(), replica.options.lock());
     options.announced_dialect.is_some_and(|dialect| dialect != engine.json_dialect_of_stream())
-        || options.announced_write_defaults.as_ref().is_some_and(|words| *words != engine.write_defaults_for_replicas())
+        || options.announced_write_defaults.as_ref().is_some_and(|words| *words != engine.write_defaults_of_stream())
 }
 
 /// REPLCONF option value [option value ...]. ACK, GETACK and JSON-RESULTS have no reply. HISTORY returns the
@@ -114,10 +115,7 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 cx.reply.raw(format!("+{history}\r\n").as_bytes());
                 return Ok(());
             }
-            option if option == WRITE_DEFAULTS_OPTION.as_bytes() => {
-                reply_write_defaults(cx);
-                return Ok(());
-            }
+            option if option == WRITE_DEFAULTS_OPTION.as_bytes() => return reply_write_defaults(cx),
             option @ (OFFER_OPTION | SWITCH_OPTION) => return change_ack_socket(cx, option, value),
             option @ b"rdb-at" => {
                 check_moment(cx, parse_unsigned(value)?)?;
@@ -138,13 +136,17 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Replies with the write defaults of the stream. Remembers them, so that PSYNC can detect a change.
-fn reply_write_defaults(cx: &mut Cx<'_>) {
-    let words = cx.engine().write_defaults_for_replicas();
+fn reply_write_defaults(cx: &mut Cx<'_>) -> CommandResult {
+    let words = cx.engine().write_defaults_of_stream();
+    if let Some(replica) = &cx.session.replica {
+        replica.options.lock().announced_write_defaults = Some(words.clone());
+    }
+    if words.is_empty() && cx.engine().json_dialect_of_stream() == Dialect::Redis8 {
+        return Err(ReplyError::new("ERR the Redis at the start of this chain has refused CONFIG GET"));
+    }
     cx.reply.map(words.len() / 2);
     words.iter().for_each(|word| cx.reply.bulk(word));
-    if let Some(replica) = &cx.session.replica {
-        replica.options.lock().announced_write_defaults = Some(words);
-    }
+    Ok(())
 }
 
 /// REPLCONF ack-socket node-id, REPLCONF use-ack-socket 1. The connection does the work.

@@ -202,6 +202,12 @@ impl Handshake {
         self.write_defaults.as_deref()
     }
 
+    /// Returns true if `sync` continues the stream with the same replication id, so its writes have the same source.
+    pub fn keeps_replication_id(&self, sync: &HandshakeAction) -> bool {
+        let HandshakeAction::PartialSync { replication_id } = sync else { return false };
+        replication_id.as_ref().is_none_or(|id| *id == self.info.history.end.id)
+    }
+
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
     pub fn primary_history(&self) -> Option<&History> {
         self.primary_history.as_ref()

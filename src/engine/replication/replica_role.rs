@@ -364,6 +364,7 @@ impl Engine {
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
         *self.replication.rewind.lock() = RewindState::after_full_sync(exactness);
+        self.replication.role.write_defaults.end_full_sync();
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 
 use super::{OPTIONS, follow};
 use crate::replication::wait_for_link;
-use crate::support::{DataDirectory, Reply, Server, check};
+use crate::support::{DataDirectory, Reply, Server, check, wait_until};
 
 fn encode(line: &str) -> String {
     let words: Vec<String> = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
@@ -18,9 +18,8 @@ fn follow_listener(server: &Server, listener: &TcpListener) {
     server.client().run(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
 }
 
-/// Answers a handshake as Redis 8 does, and sends `snapshot`. Without one, offers a partial sync. Returns the socket
-/// for the stream.
-fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<&[u8]>) -> TcpStream {
+/// Answers a handshake as Redis 8 does, up to PSYNC. Without `directives`, refuses CONFIG GET.
+fn answer_handshake(listener: &TcpListener, directives: &str) -> TcpStream {
     let (mut socket, _) = listener.accept().expect("the connection of the replica");
     for line in BufReader::new(socket.try_clone().expect("clone the socket")).lines() {
         let reply = match line.expect("a line of the handshake").as_str() {
@@ -34,6 +33,12 @@ fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<
         };
         socket.write_all(reply.as_bytes()).expect("send a reply");
     }
+    socket
+}
+
+/// Answers a handshake, and sends `snapshot`. Without one, offers a partial sync. Returns the socket for the stream.
+fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<&[u8]>) -> TcpStream {
+    let mut socket = answer_handshake(listener, directives);
     let offer = match snapshot {
         Some(snapshot) => format!("+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()),
         None => "+CONTINUE\r\n".into(),
@@ -112,6 +117,11 @@ fn the_backlog_keeps_the_directives_of_redis_through_promotions_and_restarts() {
     }
     stream.write_all(encode("BF.ADD bloom a").as_bytes()).expect("send the stream");
     first.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+    // A full sync that never ends changes nothing.
+    drop(stream);
+    let mut stream = answer_handshake(&listener, "bf-initial-size 8");
+    stream.write_all(format!("+FULLRESYNC {} 1\r\n", "b".repeat(40)).as_bytes()).expect("offer a sync");
+    wait_until("the sync runs", || first.client().info("replication", "master_sync_in_progress") == "1");
 
     // Each server gets the write from the backlog of the one before it.
     let mut primary: Option<Server> = None;
@@ -123,6 +133,31 @@ fn the_backlog_keeps_the_directives_of_redis_through_promotions_and_restarts() {
         }
         check(&mut server.client(), "BF.INFO bloom CAPACITY => [:9]\nREPLICAOF NO ONE");
         primary = Some(server.kill_and_restart(directory, OPTIONS));
+    }
+}
+
+#[test]
+fn each_replica_uses_its_own_directives_if_a_new_primary_refuses_config_get() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let (replica, chained) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
+    check(&mut replica.client(), "SAVE");
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(&replica, &listener);
+    let stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    wait_for_link(&mut replica.client());
+    follow(&mut chained.client(), &replica);
+    wait_for_link(&mut chained.client());
+    drop(stream);
+    let mut stream = answer_handshake(&listener, "");
+    stream.write_all(format!("+CONTINUE {}\r\n{}", "b".repeat(40), encode("SET done 1")).as_bytes()).expect("send");
+    for server in [&replica, &chained] {
+        server.client().wait_for("EXISTS done", &Reply::Integer(1));
+        check(&mut server.client(), "CONFIG SET bf-initial-size 7");
+    }
+    stream.write_all(encode("BF.ADD bloom a").as_bytes()).expect("send the stream");
+    for server in [&replica, &chained] {
+        server.client().wait_for("EXISTS bloom", &Reply::Integer(1));
+        check(&mut server.client(), "BF.INFO bloom CAPACITY => [:7]");
     }
 }
 
