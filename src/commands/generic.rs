@@ -306,7 +306,7 @@ fn reserve_for_flush(
     slots: impl Iterator<Item = SlotId>,
     databases: std::ops::Range<DbIndex>,
 ) -> CommandResult {
-    cx.keyspace.reserve_log_space_by_slot(slots, databases).map_err(|_| log_stopped_error(cx))?;
+    cx.keyspace.reserve_log_space_by_slot(slots, databases).map_err(|error| log_stopped_error(cx, error))?;
     // `flush` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
     Ok(())
@@ -382,7 +382,7 @@ pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let second = reader.next_i32_or(ReplyError::new("ERR invalid second DB index"));
     let (first, second) = (reader.check_database(first, databases), reader.check_database(second, databases));
     reader.finish()?;
-    cx.keyspace.reserve_log_space_by_slot(SlotId::all(), 0..databases).map_err(|_| log_stopped_error(cx))?;
+    cx.keyspace.reserve_log_space_by_slot(SlotId::all(), 0..databases).map_err(|error| log_stopped_error(cx, error))?;
     // `swap` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
     cx.keyspace.swap(first, second);

@@ -6,6 +6,7 @@ mod probe;
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
+use super::effects;
 use super::queue;
 use super::registry::Command;
 use super::replication::copy_check;
@@ -261,7 +262,11 @@ impl Admission<'_> {
             match purpose {
                 Purpose::Run => self.reserve_log_space(sink, session, command, args)?,
                 Purpose::Probe if sink.is_running() => {}
-                Purpose::Probe => return Err(ReplyError::log_write_error(sink.stop_reason())),
+                Purpose::Probe => {
+                    if let reason @ Some(_) = sink.stop_reason() {
+                        return Err(ReplyError::log_write_error(reason));
+                    }
+                }
             }
         }
         if self.worker.config().min_replicas_to_write > 0
@@ -296,7 +301,7 @@ impl Admission<'_> {
             effect_bytes_for_request(args.iter().map(|argument| argument.len()).sum(), args.len())
         };
         let reserved = sink.reserve(self.worker.index, bytes);
-        reserved.map_err(|_| ReplyError::log_write_error(sink.stop_reason()))
+        reserved.map_err(|error| effects::refusal_error(Some(sink), error))
     }
 
     /// Rejects the command if the state of the server forbids it: a busy script, loading, the role of a replica or a

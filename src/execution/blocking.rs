@@ -393,7 +393,7 @@ fn check_migration(cx: &mut Cx<'_>, call: &BlockedCall, args: &[&[u8]]) -> Resul
 fn reserve_log_space(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), ReplyError> {
     let Some(propagator) = cx.keyspace.pending_effects.propagator() else { return Ok(()) };
     let bytes = effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len());
-    propagator.reserve(bytes).map_err(|_| effects::log_stopped_error(cx))
+    propagator.reserve(bytes).map_err(|error| effects::log_stopped_error(cx, error))
 }
 
 #[cfg(test)]

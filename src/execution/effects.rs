@@ -10,7 +10,7 @@ use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
 use crate::engine::OnExpired;
-use crate::engine::propagation::effect::{Effect, EffectCommand, effect_bytes_for_request};
+use crate::engine::propagation::effect::{Effect, EffectCommand, EffectSink, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
@@ -74,7 +74,7 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
         return Ok(());
     }
     cx.worker.mark_propagated();
-    result.and_then(|()| cx.keyspace.propagate()).map_err(|_| log_stopped_error(cx))
+    result.and_then(|()| cx.keyspace.propagate()).map_err(|error| log_stopped_error(cx, error))
 }
 
 /// Gives the replicas a command, for a handler that gives the log other effects itself.
@@ -99,13 +99,19 @@ pub fn reserve_log_space(cx: &mut Cx<'_>, args: &[&[u8]], bytes: usize) -> Resul
     // In a transaction, the space for the requests is already reserved.
     let request_bytes =
         if cx.in_exec { 0 } else { effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len()) };
-    cx.keyspace.pending_effects.reserve_log_space(request_bytes + bytes).map_err(|_| log_stopped_error(cx))
+    cx.keyspace.pending_effects.reserve_log_space(request_bytes + bytes).map_err(|error| log_stopped_error(cx, error))
 }
 
 /// Returns the error for a change that the log did not accept.
 #[cold]
-pub fn log_stopped_error(cx: &Cx<'_>) -> ReplyError {
-    ReplyError::log_write_error(cx.worker.effect_sink().and_then(|sink| sink.stop_reason()))
+pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
+    refusal_error(cx.worker.effect_sink(), error)
+}
+
+/// Like [`log_stopped_error`]. If the log already accepts changes again, `error` gives the reason.
+#[cold]
+pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) -> ReplyError {
+    ReplyError::log_write_error(sink.and_then(EffectSink::stop_reason).or_else(|| Some(error.reason())))
 }
 
 #[inline]
@@ -172,4 +178,15 @@ fn add_log_effects(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]]) {
 /// belong to one key spec.
 pub(super) fn applies_to_each_key(command: &Command) -> bool {
     matches!(command.spec.keys, [only] if matches!(only.find, FindKeys::Range { last: -1, .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_has_its_reason_even_if_the_log_no_longer_has_one() {
+        let error = refusal_error(None, JournalError::Full);
+        assert_eq!(error.text(), "MISCONF Errors writing to the AOF file: No space left on device");
+    }
 }

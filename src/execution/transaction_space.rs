@@ -49,7 +49,7 @@ fn reserve_for_rules(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResul
     });
     match bytes {
         0 => Ok(()),
-        _ => cx.keyspace.pending_effects.reserve_for_rules(bytes).map_err(|_| log_stopped_error(cx)),
+        _ => cx.keyspace.pending_effects.reserve_for_rules(bytes).map_err(|error| log_stopped_error(cx, error)),
     }
 }
 

@@ -40,7 +40,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.worker.mark_propagated();
     }
     copy_check::before_propagation(cx);
-    cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
+    cx.keyspace.propagate().map_err(|error| effects::log_stopped_error(cx, error))
 }
 
 /// Delays the inputs of the cluster bus, from the first command of a transaction that changes the cluster. So no
@@ -78,8 +78,10 @@ fn adopt_role(cx: &mut Cx<'_>) {
 
 /// After the log has refused a write, refuses the later ones too. Otherwise, DEL could remove a key whose COPY has failed.
 fn check_earlier_writes(cx: &Cx<'_>) -> CommandResult {
-    let is_refused = cx.keyspace.pending_effects.has_refused_write() && cx.command.has(WRITE);
-    if is_refused && !cx.session.must_obey() { Err(effects::log_stopped_error(cx)) } else { Ok(()) }
+    match cx.keyspace.pending_effects.refusal() {
+        Some(error) if cx.command.has(WRITE) && !cx.session.must_obey() => Err(effects::log_stopped_error(cx, error)),
+        _ => Ok(()),
+    }
 }
 
 fn output_len(cx: &Cx<'_>) -> usize {

@@ -45,8 +45,8 @@ impl JournalState {
     pub fn stop_reason(self) -> Option<String> {
         match self {
             JournalState::Running => None,
-            JournalState::Full => Some("No space left on device".into()),
-            JournalState::OutOfFiles => Some("Too many open files".into()),
+            JournalState::Full => Some(JournalError::Full.reason()),
+            JournalState::OutOfFiles => Some(JournalError::OutOfFiles.reason()),
             JournalState::Failed(reason) => Some(reason),
         }
     }
@@ -60,6 +60,17 @@ pub enum JournalError {
     Failed,
     /// The change is too large for a record. The journal still accepts other changes.
     TooLarge,
+}
+
+impl JournalError {
+    /// Returns the reason for clients. For errors of the system, it has the words of Redis.
+    pub fn reason(self) -> String {
+        match self {
+            JournalError::Full => "No space left on device".into(),
+            JournalError::OutOfFiles => "Too many open files".into(),
+            JournalError::Failed | JournalError::TooLarge => self.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for JournalError {

@@ -203,7 +203,10 @@ pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result
 /// Deletes a key that the target server has accepted, if it still exists. The caller must hold the lock of the slot.
 fn delete_migrated_key(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let db = cx.keyspace.db;
-    cx.keyspace.pending_effects.reserve_log_space(del_effect_bytes(key)).map_err(|_| effects::log_stopped_error(cx))?;
+    cx.keyspace
+        .pending_effects
+        .reserve_log_space(del_effect_bytes(key))
+        .map_err(|error| effects::log_stopped_error(cx, error))?;
     let changes_before = cx.keyspace.changes;
     delete_key(cx, key);
     let changes = cx.keyspace.changes - changes_before;

@@ -394,5 +394,5 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8], last_id:
         }
     }
     // The log gets the removals before the catalog changes. So after a crash, the user can repeat the command.
-    if cx.in_exec { Ok(()) } else { cx.keyspace.propagate().map_err(|_| log_stopped_error(cx)) }
+    if cx.in_exec { Ok(()) } else { cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error)) }
 }

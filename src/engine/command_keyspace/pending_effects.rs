@@ -122,9 +122,9 @@ impl<'a> PendingEffects<'a> {
         Ok(())
     }
 
-    /// Returns true if the log has refused a write of this transaction or script.
-    pub fn has_refused_write(&self) -> bool {
-        self.refusal.is_some()
+    /// Returns the error, if the log has refused a write of this transaction or script.
+    pub fn refusal(&self) -> Option<JournalError> {
+        self.refusal
     }
 
     /// Returns true if the disk has `bytes` of additional log space now. Reserves nothing.

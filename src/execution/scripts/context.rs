@@ -298,8 +298,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             // Release unused log space only outside of a transaction. In a transaction, later commands need it.
             self.cx.keyspace.pending_effects.release_unused_reserve();
         }
-        if self.cx.keyspace.pending_effects.reserve_log_space(bytes).is_err() {
-            let error = effects::log_stopped_error(self.cx);
+        if let Err(refusal) = self.cx.keyspace.pending_effects.reserve_log_space(bytes) {
+            let error = effects::log_stopped_error(self.cx, refusal);
             return Err(self.refuse_command(Some(command), error.text().into_owned()));
         }
         self.limits.has_written = true;

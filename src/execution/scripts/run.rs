@@ -108,7 +108,7 @@ pub fn run_script(
     if !in_exec && !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
         copy_check::before_propagation(cx);
-        cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
+        cx.keyspace.propagate().map_err(|error| effects::log_stopped_error(cx, error))?;
     }
     match result {
         ScriptResult::Replied { failed_calls } => {
