@@ -108,7 +108,7 @@ pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
     refusal_error(cx.worker.effect_sink(), error)
 }
 
-/// Like [`log_stopped_error`]. If the log already accepts changes again, `error` gives the reason.
+/// Returns the MISCONF error with the reason of `sink`. If the log accepts changes again, `error` gives the reason.
 #[cold]
 pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) -> ReplyError {
     ReplyError::log_write_error(sink.and_then(EffectSink::stop_reason).or_else(|| Some(error.reason())))

@@ -157,7 +157,7 @@ impl JournalCore {
     /// Fails if the lane must allocate space for a change, and the disk cannot also hold its copy for the checkpoint.
     /// Locks the lane, and deletes the spare files if space is short. Does not count the reservations of other lanes.
     pub(super) fn check_space_for_large_change(&self, lane: usize, bytes: usize) -> io::Result<()> {
-        let missing_bytes = bytes.saturating_sub(self.lanes[lane].0.lock().writer.available_bytes());
+        let missing_bytes = self.lanes[lane].0.lock().missing_bytes(bytes);
         if missing_bytes == 0 {
             return Ok(());
         }

@@ -135,6 +135,13 @@ impl Lane {
         self.make_room(core, bytes).inspect_err(|_| self.reserved_bytes = previous)
     }
 
+    /// Returns the disk space that a reservation of `bytes` bytes must allocate. A new segment needs all of it.
+    pub fn missing_bytes(&self, bytes: usize) -> usize {
+        let needed = self.writer.end() + bytes + SEALED_RECORD_BYTES;
+        let needs_new_segment = needed > self.writer.segment().segment_file().capacity();
+        if needs_new_segment { bytes } else { bytes.saturating_sub(self.writer.available_bytes()) }
+    }
+
     #[inline]
     fn fits_fast_path(&self, core: &JournalCore, bytes: usize) -> bool {
         // Relaxed is enough: see the head comment of `journal.rs`.

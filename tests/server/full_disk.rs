@@ -565,15 +565,16 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn a_large_script_leaves_space_for_its_checkpoint() {
-    const SCRIPT: &str = "for i = 1, 300 do redis.call('copy', KEYS[1], 'copy' .. i) end";
+    const SCRIPT: &str = "for i = 1, 3000 do redis.call('copy', KEYS[1], 'copy' .. i) end";
     let Some(disk) = small_disk("a_large_script_leaves_space", 200 << 20) else { return };
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
     let mut client = server.client();
-    for value_bytes in [10 << 20, 1 << 20] {
+    // With the smallest value, the script outgrows the first segment of the journal.
+    for value_bytes in [100_000, 10 << 20, 1 << 20] {
         wait_until("writes work", || !client.command(&["SET", "large", &"v".repeat(value_bytes)]).is_error());
         assert!(client.command(&["EVAL", SCRIPT, "1", "large"]).is_error());
-        check(&mut client, "EXISTS copy1 copy300 => :1");
+        check(&mut client, "EXISTS copy1 copy3000 => :1");
         wait_until("the copies can be deleted", || !client.run("FLUSHALL").is_error());
         client.run("BGREWRITEAOF");
         wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
