@@ -196,16 +196,10 @@ impl Handshake {
         self.json_dialect.unwrap_or(Dialect::Unknown)
     }
 
-    /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if the stream needs none.
+    /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if the primary has none.
     /// The error is the reply of a primary that has refused the question.
     pub fn write_defaults(&self) -> Result<&[Vec<u8>], &String> {
         self.write_defaults.as_deref()
-    }
-
-    /// Returns true if `sync` continues the stream with the same replication id, so its writes have the same source.
-    pub fn keeps_replication_id(&self, sync: &HandshakeAction) -> bool {
-        let HandshakeAction::PartialSync { replication_id } = sync else { return false };
-        replication_id.as_ref().is_none_or(|id| *id == self.info.history.end.id)
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.

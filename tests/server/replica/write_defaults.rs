@@ -73,14 +73,14 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
         server.client().wait_for("EXISTS done", &Reply::Integer(1));
         check(&mut server.client(), conversation);
     }
-    // The primary has a new value. Later, it refuses CONFIG GET.
-    for (key, directives) in [("second", "bf-initial-size 9"), ("third", "")] {
+    // The primary refuses CONFIG GET, so the replicas use their own value. Later, it sends a new value.
+    for (key, directives, capacity) in [("second", "", 100), ("third", "bf-initial-size 9", 9)] {
         drop(stream);
         stream = accept_as_redis_8(&listener, directives, None);
         stream.write_all(encode(&format!("BF.ADD {key} a")).as_bytes()).expect("send the stream");
         for server in [&replica, &chained] {
             server.client().wait_for(&format!("EXISTS {key}"), &Reply::Integer(1));
-            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:9]"));
+            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:{capacity}]"));
         }
     }
     // A replica that lags gets a write of Redis from the backlog of a promoted Cairn.
