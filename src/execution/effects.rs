@@ -108,7 +108,7 @@ pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
     refusal_error(cx.worker.effect_sink(), error)
 }
 
-/// Returns the MISCONF error with the reason of `sink`. If the log accepts changes again, `error` gives the reason.
+/// Returns the MISCONF error. Uses the stop reason of `sink`, or `error` if the log has already recovered.
 #[cold]
 pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) -> ReplyError {
     ReplyError::log_write_error(sink.and_then(EffectSink::stop_reason).or_else(|| Some(error.reason())))

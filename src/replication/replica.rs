@@ -196,7 +196,7 @@ impl Handshake {
         self.json_dialect.unwrap_or(Dialect::Unknown)
     }
 
-    /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if the primary has none.
+    /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if none were sent.
     /// The error is the reply of a primary that has refused the question.
     pub fn write_defaults(&self) -> Result<&[Vec<u8>], &String> {
         self.write_defaults.as_deref()
