@@ -224,6 +224,14 @@ impl Worker {
         self.effect_sink = sink;
     }
 
+    /// Frees the log space that finished commands have reserved but not used. No command of this lane may be running.
+    #[inline]
+    pub fn end_log_reservation(&self) {
+        if let Some(sink) = self.effect_sink() {
+            sink.end_reservation(self.index);
+        }
+    }
+
     /// Records that a change was propagated. The reply may have to wait until the change is on the disk.
     #[inline]
     pub fn mark_propagated(&self) {

@@ -150,6 +150,10 @@ impl Executor {
             // Other threads must know this before the client has the last reply.
             session.handle.advance_state(ClientState::Closing);
         }
+        // A busy script still needs the reservation of this lane.
+        if !self.during_busy_script {
+            self.worker.end_log_reservation();
+        }
         resolved.clear();
         self.requests = resolved;
         self.worker.flush_notifications(session, out);

@@ -267,6 +267,16 @@ impl Journal {
         if self.core.health.has_failed() { Err(JournalError::Failed) } else { self.reserve_space(lane, bytes) }
     }
 
+    /// Ends the reservation of this lane, and frees the disk space that it has not used. The thread of the lane calls
+    /// this between changes. The call is very fast if the reservations were small.
+    #[inline]
+    pub fn end_reservation(&self, lane: usize) {
+        let lane = &self.core.lanes[lane];
+        if lane.has_large_reservation() {
+            lane.0.lock().end_reservation(&self.core);
+        }
+    }
+
     /// Returns true if the disk has space for records of `bytes` bytes, and for their checkpoint. Reserves nothing,
     /// but deletes the spare files if space is short.
     pub fn has_space(&self, lane: usize, bytes: usize) -> bool {

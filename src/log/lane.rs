@@ -12,6 +12,9 @@
 //! headroom, and changes up to this length need no reservation. The thread of the lane checks this without the lock,
 //! before it changes anything in memory. This is safe: no other thread uses the space, and a rotation fails unless the
 //! new segment has as much space.
+//!
+//! **Large reservations.** The journal checks the space for a checkpoint only when it allocates space. So a lane gives
+//! back what a large reservation has not used. Otherwise later changes could fill this space without a check.
 
 use std::io;
 use std::mem;
@@ -34,18 +37,32 @@ pub const SEGMENT_OVERHEAD_BYTES: usize = SEGMENT_HEADER_BYTES + SEALED_RECORD_B
 
 /// A lane on two cache lines of its own, because processors load cache lines in pairs.
 #[repr(align(128))]
-pub struct PaddedLane(pub OrderedMutex<Lane>, AtomicBool);
+pub struct PaddedLane(pub OrderedMutex<Lane>, LaneFlags);
+
+/// Facts that the thread of a lane reads without the lock.
+#[derive(Default)]
+struct LaneFlags {
+    has_headroom: AtomicBool,
+    /// True after a reservation of more than [`headroom_bytes`], until [`Lane::end_reservation`].
+    has_large_reservation: AtomicBool,
+}
 
 impl PaddedLane {
     pub fn new(lane: Lane) -> PaddedLane {
-        PaddedLane(OrderedMutex::new(LockRank::Lane, lane), AtomicBool::new(false))
+        PaddedLane(OrderedMutex::new(LockRank::Lane, lane), LaneFlags::default())
     }
 
     /// Returns true if [`headroom_bytes`] can be appended without allocating disk space. Only the thread of the lane
     /// may rely on this.
     #[inline]
     pub fn has_headroom(&self) -> bool {
-        self.1.load(Ordering::Relaxed)
+        self.1.has_headroom.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if [`Lane::end_reservation`] can have space to give back.
+    #[inline]
+    pub fn has_large_reservation(&self) -> bool {
+        self.1.has_large_reservation.load(Ordering::Relaxed)
     }
 }
 
@@ -129,13 +146,31 @@ impl Lane {
     #[inline]
     pub fn reserve(&mut self, core: &JournalCore, bytes: usize) -> io::Result<()> {
         let previous = mem::replace(&mut self.reserved_bytes, bytes);
+        if bytes > headroom_bytes(core) {
+            self.flags(core).has_large_reservation.store(true, Ordering::Relaxed);
+        }
         if self.fits_fast_path(core, bytes) {
             return Ok(());
         }
         self.make_room(core, bytes).inspect_err(|_| self.reserved_bytes = previous)
     }
 
-    /// Returns the disk space that a reservation of `bytes` bytes must allocate. A new segment needs all of it.
+    /// Ends the reservation, and gives back all unused space except for the usual `preallocate_bytes`.
+    #[cold]
+    pub fn end_reservation(&mut self, core: &JournalCore) {
+        self.reserved_bytes = 0;
+        self.flags(core).has_large_reservation.store(false, Ordering::Relaxed);
+        if let Err(error) = self.writer.shrink(core.options.preallocate_bytes) {
+            tracing::warn!("Unused space of the log cannot be freed: {error}");
+        }
+        self.update_fast_path(core);
+    }
+
+    fn flags<'c>(&self, core: &'c JournalCore) -> &'c LaneFlags {
+        &core.lanes[self.number as usize].1
+    }
+
+    /// Returns the disk space that a reservation of `bytes` bytes must allocate. For a new segment, this is `bytes`.
     pub fn missing_bytes(&self, bytes: usize) -> usize {
         let needed = self.writer.end() + bytes + SEALED_RECORD_BYTES;
         let needs_new_segment = needed > self.writer.segment().segment_file().capacity();
@@ -192,7 +227,7 @@ impl Lane {
             None if is_preallocated => false,
             _ => self.writer.available_bytes() >= wanted,
         };
-        core.lanes[self.number as usize].1.store(has_headroom, Ordering::Relaxed);
+        self.flags(core).has_headroom.store(has_headroom, Ordering::Relaxed);
     }
 
     /// Updates `fast_path_end` after the preallocator has worked. Wakes the preallocator if little space is left.

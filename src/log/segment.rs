@@ -13,7 +13,7 @@
 //!   A segment has one writer, which belongs to a lane and is protected by the lock of the lane.
 //! - Bytes from `preallocated_bytes` on, and `preallocated_bytes` itself, change only under `preallocation_lock`. Both
 //!   the preallocator thread and the writer can preallocate. Without the lock, one of them could write zeros over new
-//!   records.
+//!   records. Only the writer can lower `preallocated_bytes`.
 //! - The name of the file is synced before anything is written to the file. A segment number is never used twice.
 
 #![allow(unsafe_code)]
@@ -591,6 +591,20 @@ impl SegmentWriter {
     /// Reads again how far the file is preallocated.
     pub fn refresh_preallocated(&mut self) {
         self.preallocated_end = self.segment.segment_file.preallocated_bytes();
+    }
+
+    /// Truncates the file, but keeps at least `kept_bytes` of the preallocated space after the records. After an error,
+    /// the rest still counts as not preallocated.
+    pub fn shrink(&mut self, kept_bytes: usize) -> io::Result<()> {
+        let segment_file = &self.segment.segment_file;
+        let len = (self.end + kept_bytes).next_multiple_of(PREALLOCATE_STEP_BYTES);
+        let _preallocation = segment_file.preallocation_lock.lock();
+        let Some(file) = segment_file.file.as_ref().filter(|_| len < segment_file.preallocated_bytes()) else {
+            return Ok(());
+        };
+        self.preallocated_end = len;
+        segment_file.preallocated_bytes.store(len, Ordering::Release);
+        file.set_len(len as u64)
     }
 
     /// Appends `bytes` bytes. Calls `write` with a buffer of this size and the epoch for the checksum. `write` must

@@ -582,6 +582,29 @@ fn a_large_script_leaves_space_for_its_checkpoint() {
     wait_until("writes work", || !client.run("SET other 1").is_error());
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_large_write_without_a_change_keeps_no_disk_space() {
+    const SCRIPT: &str = "local value = string.rep('v', 100000) for i = 1, 600 do redis.call('set', i, value) end";
+    let Some(disk) = small_disk("a_large_write_without_a_change", 200 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    check(&mut client, "SET key old => +OK");
+    let free_before = disk.free_bytes();
+    assert!(!client.command(&["SET", "key", &"v".repeat(60 << 20), "NX"]).is_error());
+    check(&mut client, "GET key => \"old\"");
+    assert!(disk.free_bytes() + (20 << 20) > free_before);
+
+    // The script would fit into the space of the SET, but its checkpoint would not fit on the disk.
+    disk.fill_up_to(30 << 20);
+    assert!(client.command(&["EVAL", SCRIPT, "0"]).is_error());
+    wait_until("the keys can be deleted", || !client.run("FLUSHALL").is_error());
+    client.run("BGREWRITEAOF");
+    wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+}
+
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page
 /// that was written to the disk: they write it to a new place the next time.
 fn punch_holes(log: &Path) {

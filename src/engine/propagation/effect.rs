@@ -49,6 +49,8 @@ pub trait EffectSink: Send + Sync {
     /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
     /// disk, while preallocated space is left.
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
+    /// Frees the reserved space that the effects have not used. A log without files does nothing.
+    fn end_reservation(&self, _lane: usize) {}
     /// Returns true if the disk has space for effects of this size now. A log without files always returns true.
     fn has_space(&self, _lane: usize, _bytes: usize) -> bool {
         true
@@ -197,6 +199,10 @@ impl EffectSink for Journal {
 
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         Journal::reserve_for_rest(self, lane, bytes)
+    }
+
+    fn end_reservation(&self, lane: usize) {
+        Journal::end_reservation(self, lane);
     }
 
     fn has_space(&self, lane: usize, bytes: usize) -> bool {

@@ -105,6 +105,7 @@ impl ParallelApplier {
             copy_check::handle_failures_on_replica(worker, session);
         }
         threads.drain_records(|records| log_run(worker, session, records));
+        worker.end_log_reservation();
         relay::after_run(worker, session, &run.bytes);
         engine.statistics.totals.parallel_writes.add(run.plan.writes as u64);
         session.handle.commands_total.add(run.plan.parts.iter().map(|part| part.len() as u64).sum());

@@ -182,6 +182,27 @@ fn a_large_change_needs_space_for_its_checkpoint_too() {
 }
 
 #[test]
+fn an_unused_reservation_gives_its_space_back() {
+    let disk = SimulatedDisk::new(4, 4 << 20);
+    let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 4 << 20));
+    append(&journal, 0, 1, 1).unwrap();
+    wait_until(|| journal.core.preallocator.is_sleeping());
+    let used_bytes = || disk.total_bytes().unwrap() - disk.free_bytes().unwrap();
+    disk.set_capacity(64 << 20);
+    let used_before = used_bytes();
+    journal.reserve(0, 3 << 20).unwrap();
+    assert!(used_bytes() > used_before + (2 << 20));
+    journal.end_reservation(0);
+    assert_eq!(used_bytes(), used_before);
+
+    // A rotation no longer needs this space, and the next large change gets a new check.
+    disk.set_capacity(used_before + (2 << 20));
+    append(&journal, 0, 1, 2).unwrap();
+    assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1), (1, 2)]);
+    assert_eq!(journal.reserve(0, 3 << 20), Err(JournalError::Full));
+}
+
+#[test]
 fn the_headroom_ends_when_a_large_change_uses_it() {
     let disk = SimulatedDisk::new(4, 1 << 20);
     let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 1 << 20));

@@ -272,6 +272,10 @@ impl EffectSink for RecordingSink {
         self.journal.reserve(lane, bytes)
     }
 
+    fn end_reservation(&self, lane: usize) {
+        self.journal.end_reservation(lane);
+    }
+
     fn has_space(&self, lane: usize, bytes: usize) -> bool {
         self.journal.has_space(lane, bytes)
     }
