@@ -3,6 +3,7 @@
 
 mod probe;
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
@@ -39,10 +40,12 @@ pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// The source of a command.
+/// Admission reserves at most this much log space. A request that is then delayed, queued or redirected would allocate
+/// and free a larger space in vain.
+const EARLY_LOG_BYTES_MAX: usize = 512 << 10;
+
+/// The source of a command that is not a new request of a client.
 pub enum Caller<'a> {
-    /// A client. In a transaction, the command will be queued.
-    Client,
     /// EXEC. The state of the server was checked for the whole queue. But the permissions of the user may have changed
     /// since the command was queued.
     Exec,
@@ -50,6 +53,9 @@ pub enum Caller<'a> {
     /// A blocked client. Its command runs again, with the current permissions of the user.
     BlockedClient(&'a BlockedCall),
 }
+
+/// The log space that a request reserves when it has its slots. `None` if admission has reserved all that it needs.
+pub type LateLogBytes = Option<NonZeroUsize>;
 
 /// Why the state of the server is checked.
 #[derive(Clone, Copy)]
@@ -86,15 +92,20 @@ impl Admission<'_> {
         args: &[&[u8]],
     ) -> Result<(), ReplyError> {
         match caller {
-            Caller::Client => self.admit_request(session, command, args),
             Caller::Exec => self.admit_queued(session, command, args),
             Caller::Script(limits) => self.admit_script_command(limits, session, command, args),
             Caller::BlockedClient(call) => self.admit_retry(call, session, command, args),
         }
     }
 
+    /// Admits a request of a client. Returns the log space that a large write must still reserve before it runs.
     #[inline]
-    fn admit_request(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+    pub fn admit_request(
+        self,
+        session: &mut Session,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Result<LateLogBytes, ReplyError> {
         if !command.spec.accepts(args.len()) {
             return Err(ReplyError::wrong_arity(&command.full_name));
         }
@@ -119,7 +130,7 @@ impl Admission<'_> {
                 transaction.queued_db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
             }
         }
-        self.check_resources(Purpose::Run, session, command, args)?;
+        let late_log_bytes = self.check_resources(Purpose::Run, session, command, args)?;
         if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
             let name = command.full_name.as_str();
             let text = format!(
@@ -128,7 +139,7 @@ impl Admission<'_> {
             );
             return Err(ReplyError::Text(text.into()));
         }
-        Ok(())
+        Ok(late_log_bytes)
     }
 
     fn admit_queued(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
@@ -248,7 +259,8 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<(), ReplyError> {
+    ) -> Result<LateLogBytes, ReplyError> {
+        let mut late_log_bytes = None;
         // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
         if self.worker.config().maxmemory > 0
             && (!session.must_obey() || session.slot_import.is_some())
@@ -260,7 +272,7 @@ impl Admission<'_> {
             && let Some(sink) = self.worker.effect_sink()
         {
             match purpose {
-                Purpose::Run => self.reserve_log_space(sink, session, command, args)?,
+                Purpose::Run => late_log_bytes = self.reserve_log_space(sink, session, command, args)?,
                 Purpose::Probe if sink.is_running() => {}
                 Purpose::Probe => {
                     if let reason @ Some(_) = sink.stop_reason() {
@@ -279,11 +291,11 @@ impl Admission<'_> {
         if self.worker.engine.persistence.restrictions() & !restriction::DELAYS_REQUESTS != 0 {
             self.check_server_state(session, command, args)?;
         }
-        Ok(())
+        Ok(late_log_bytes)
     }
 
     /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
-    /// before it changes anything.
+    /// before it changes anything. A large request reserves only a part now.
     #[inline]
     fn reserve_log_space(
         self,
@@ -291,17 +303,18 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<(), ReplyError> {
+    ) -> Result<LateLogBytes, ReplyError> {
         if !is_write(session, command) {
-            return Ok(());
+            return Ok(None);
         }
         let bytes = if command.has(RUNS_QUEUE) {
             session.transaction.as_ref().map_or(0, |transaction| transaction_log_bytes(session, transaction))
         } else {
             effect_bytes_for_request(args.iter().map(|argument| argument.len()).sum(), args.len())
         };
-        let reserved = sink.reserve(self.worker.index, bytes);
-        reserved.map_err(|error| effects::refusal_error(Some(sink), error))
+        let reserved = sink.reserve(self.worker.index, bytes.min(EARLY_LOG_BYTES_MAX));
+        reserved.map_err(|error| effects::refusal_error(Some(sink), error))?;
+        Ok(NonZeroUsize::new(bytes).filter(|_| bytes > EARLY_LOG_BYTES_MAX))
     }
 
     /// Rejects the command if the state of the server forbids it: a busy script, loading, the role of a replica or a

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::admission::is_write;
+use super::admission::{LateLogBytes, is_write};
 use super::call::run_handler;
 use super::context::{BlockMode, Cx};
 use super::delays::{Access, SLOTS_BUSY};
@@ -16,7 +16,7 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::ALLOW_BUSY;
 use super::statistics::{self, Traffic};
-use super::{blocking, key_events};
+use super::{blocking, effects, key_events};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
@@ -32,6 +32,13 @@ pub(super) struct Output<'o> {
     pub reply_start: &'o mut usize,
 }
 
+/// The sizes of an admitted request.
+pub(super) struct RequestSizes {
+    /// The size in the protocol.
+    pub request_bytes: usize,
+    pub late_log_bytes: LateLogBytes,
+}
+
 impl<'e> BatchRunner<'e> {
     /// Returns the time at which the command ended. If a long command holds a needed slot, changes nothing and returns
     /// [`NotRun::Delayed`].
@@ -40,7 +47,7 @@ impl<'e> BatchRunner<'e> {
         self,
         session: &mut Session,
         request: Request<'_>,
-        request_bytes: usize,
+        RequestSizes { request_bytes, late_log_bytes }: RequestSizes,
         Output { bytes: out, reply_start }: Output<'_>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         started: RawTicks,
@@ -72,7 +79,7 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.notifications.enabled_events = worker.enabled_events();
             self.set_expiry_rules(&mut cx, request);
             let locked = self.lock(&mut cx, request, shared_guard, &mut exclusive_guard)?;
-            let failed = self.run_locked(&mut cx, args, locked, reply_start, &mut unserved_keys)?;
+            let failed = self.run_locked(&mut cx, args, locked, late_log_bytes, reply_start, &mut unserved_keys)?;
             (failed, cx.keyspace.slots.skipped_busy_slot)
         };
         // Relay the command while the global lock is still held. Then a thread with the exclusive lock sees both the
@@ -166,6 +173,7 @@ impl<'e> BatchRunner<'e> {
         cx: &mut Cx<'_>,
         args: &[&[u8]],
         locked: bool,
+        late_log_bytes: LateLogBytes,
         reply_start: &mut usize,
         unserved_keys: &mut Vec<ReadyKey>,
     ) -> Result<bool, NotRun> {
@@ -176,6 +184,9 @@ impl<'e> BatchRunner<'e> {
                 unacknowledged::note_dependency(cx, term);
             }
             return Err(not_run);
+        }
+        if let Some(bytes) = late_log_bytes.filter(|_| locked) {
+            self.reserve_late(cx, bytes.get())?;
         }
         if cx.session.relay_buffer.is_some() {
             if relay::is_outdated(cx.session) {
@@ -200,6 +211,13 @@ impl<'e> BatchRunner<'e> {
             unacknowledged::note_dependency(cx, term);
         }
         Ok(failed)
+    }
+
+    /// Reserves the log space of a large write that is about to run.
+    #[cold]
+    fn reserve_late(self, cx: &Cx<'_>, bytes: usize) -> Result<(), NotRun> {
+        let reserved = self.worker.effect_sink().map_or(Ok(()), |sink| sink.reserve(self.worker.index, bytes));
+        reserved.map_err(|error| self.delay_or_reject(cx.session, effects::log_stopped_error(cx, error)))
     }
 }
 

@@ -13,8 +13,8 @@
 //! before it changes anything in memory. This is safe: no other thread uses the space, and a rotation fails unless the
 //! new segment has as much space.
 //!
-//! **Large reservations.** The journal checks the space for a checkpoint only when it allocates space. So a lane gives
-//! back what a large reservation has not used. Otherwise later changes could fill this space without a check.
+//! **Large reservations.** The journal checks the space for a checkpoint only when it allocates space. So a lane frees
+//! the space that a large reservation has not used. Otherwise later changes could fill this space without a check.
 
 use std::io;
 use std::mem;
@@ -59,7 +59,7 @@ impl PaddedLane {
         self.1.has_headroom.load(Ordering::Relaxed)
     }
 
-    /// Returns true if [`Lane::end_reservation`] can have space to give back.
+    /// Returns true if the lane has a large reservation that has not ended.
     #[inline]
     pub fn has_large_reservation(&self) -> bool {
         self.1.has_large_reservation.load(Ordering::Relaxed)
@@ -155,14 +155,12 @@ impl Lane {
         self.make_room(core, bytes).inspect_err(|_| self.reserved_bytes = previous)
     }
 
-    /// Ends the reservation, and gives back all unused space except for the usual `preallocate_bytes`.
+    /// Ends the reservation, and frees all unused space except for the usual `preallocate_bytes`.
     #[cold]
     pub fn end_reservation(&mut self, core: &JournalCore) {
         self.reserved_bytes = 0;
         self.flags(core).has_large_reservation.store(false, Ordering::Relaxed);
-        if let Err(error) = self.writer.shrink(core.options.preallocate_bytes) {
-            tracing::warn!("Unused space of the log cannot be freed: {error}");
-        }
+        self.writer.shrink(core.options.preallocate_bytes);
         self.update_fast_path(core);
     }
 
@@ -259,7 +257,7 @@ impl Lane {
     /// left to checkpoints.
     fn take_next_file(&mut self, core: &JournalCore, bytes: usize, is_rotation: bool) -> io::Result<SegmentFile> {
         let wanted = bytes + SEGMENT_OVERHEAD_BYTES;
-        let file = match self.next_file.take_if(|next| next.capacity() >= wanted) {
+        let mut file = match self.next_file.take_if(|next| next.capacity() >= wanted) {
             Some(file) => file,
             None => core.prepare_segment_file(wanted)?,
         };
@@ -271,6 +269,7 @@ impl Lane {
         match filled {
             Ok(()) => Ok(file),
             Err(error) => {
+                file.shrink(core.options.preallocate_bytes);
                 match self.next_file {
                     None => self.next_file = Some(file),
                     Some(_) => core.return_unused_file(file),
@@ -300,7 +299,9 @@ impl Lane {
         // The order matters: write the `sealed` record, register the new segment, and only then append changes. So if
         // an fsync round sees the new segment, it also syncs the whole old segment.
         core.add_live_segment(Arc::clone(writer.segment()));
-        mem::replace(&mut self.writer, writer).seal();
+        let mut old_writer = mem::replace(&mut self.writer, writer);
+        old_writer.shrink(core.options.preallocate_bytes);
+        old_writer.seal();
         self.generation = generation;
         self.has_changes = false;
         self.update_fast_path(core);

@@ -251,6 +251,22 @@ impl SegmentFile {
         }
         Ok(())
     }
+
+    /// Frees the preallocated space of a file without a writer, except for at least `kept_bytes`.
+    pub fn shrink(&mut self, kept_bytes: usize) {
+        self.truncate(kept_bytes);
+    }
+
+    /// Truncates the file to at least `kept_bytes`. No writer may use the space after that.
+    fn truncate(&self, kept_bytes: usize) {
+        let len = kept_bytes.next_multiple_of(PREALLOCATE_STEP_BYTES);
+        let _preallocation = self.preallocation_lock.lock();
+        let Some(file) = self.file.as_ref().filter(|_| len < self.preallocated_bytes()) else { return };
+        self.preallocated_bytes.store(len, Ordering::Release);
+        if let Err(error) = file.set_len(len as u64) {
+            tracing::warn!("Unused space of the log cannot be freed: {}: {error}", segment_file_name(self.number));
+        }
+    }
 }
 
 // ---- segment -----------------------------------------------------------------------------------------------------
@@ -593,18 +609,10 @@ impl SegmentWriter {
         self.preallocated_end = self.segment.segment_file.preallocated_bytes();
     }
 
-    /// Truncates the file, but keeps at least `kept_bytes` of the preallocated space after the records. After an error,
-    /// the rest still counts as not preallocated.
-    pub fn shrink(&mut self, kept_bytes: usize) -> io::Result<()> {
-        let segment_file = &self.segment.segment_file;
-        let len = (self.end + kept_bytes).next_multiple_of(PREALLOCATE_STEP_BYTES);
-        let _preallocation = segment_file.preallocation_lock.lock();
-        let Some(file) = segment_file.file.as_ref().filter(|_| len < segment_file.preallocated_bytes()) else {
-            return Ok(());
-        };
-        self.preallocated_end = len;
-        segment_file.preallocated_bytes.store(len, Ordering::Release);
-        file.set_len(len as u64)
+    /// Frees the preallocated space after the records, except for at least `kept_bytes`.
+    pub fn shrink(&mut self, kept_bytes: usize) {
+        self.segment.segment_file.truncate(self.end + kept_bytes);
+        self.refresh_preallocated();
     }
 
     /// Appends `bytes` bytes. Calls `write` with a buffer of this size and the epoch for the checksum. `write` must

@@ -605,6 +605,27 @@ fn a_large_write_without_a_change_keeps_no_disk_space() {
     wait_until("writes work", || !client.run("SET other 1").is_error());
 }
 
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_large_write_allocates_no_log_space_before_it_runs() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, &["--appendfsync", "always"]);
+    let mut client = server.client();
+    // With this policy, the journal allocates space by writing zeros.
+    let written_bytes = || -> u64 {
+        let counters =
+            fs::read_to_string(format!("/proc/{}/io", server.process_id())).expect("the counters of the process");
+        counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).expect("the written bytes")
+    };
+    check(&mut client, "SET key old => +OK\nMULTI => +OK");
+    let (value, written_before) = ("v".repeat(16 << 20), written_bytes());
+    for _ in 0..8 {
+        assert!(!client.command(&["SET", "key", &value]).is_error());
+    }
+    check(&mut client, "DISCARD => +OK");
+    assert!(written_bytes() < written_before + (48 << 20));
+}
+
 /// Gives the unused space at the end of the journal back to the file system. Some file systems do the same with each page
 /// that was written to the disk: they write it to a new place the next time.
 fn punch_holes(log: &Path) {

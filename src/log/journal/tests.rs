@@ -182,7 +182,7 @@ fn a_large_change_needs_space_for_its_checkpoint_too() {
 }
 
 #[test]
-fn an_unused_reservation_gives_its_space_back() {
+fn an_unused_reservation_frees_its_space() {
     let disk = SimulatedDisk::new(4, 4 << 20);
     let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 4 << 20));
     append(&journal, 0, 1, 1).unwrap();
@@ -200,6 +200,24 @@ fn an_unused_reservation_gives_its_space_back() {
     append(&journal, 0, 1, 2).unwrap();
     assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1), (1, 2)]);
     assert_eq!(journal.reserve(0, 3 << 20), Err(JournalError::Full));
+}
+
+#[test]
+fn a_rotation_during_a_large_reservation_leaves_no_unused_space() {
+    for (free_bytes, is_rotated) in [(32 << 20, true), (2 << 20, false)] {
+        let disk = SimulatedDisk::new(4, 4 << 20);
+        let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 4 << 20));
+        append(&journal, 0, 1, 1).unwrap();
+        wait_until(|| journal.core.preallocator.is_sleeping());
+        let used_bytes = || disk.total_bytes().unwrap() - disk.free_bytes().unwrap();
+        disk.set_capacity(64 << 20);
+        let used_before = used_bytes();
+        journal.reserve(0, 3 << 20).unwrap();
+        disk.set_capacity(used_bytes() + free_bytes);
+        assert_eq!(journal.rotate().is_ok(), is_rotated);
+        journal.end_reservation(0);
+        assert!(used_bytes() < used_before + (1 << 20), "{free_bytes} free bytes");
+    }
 }
 
 #[test]
