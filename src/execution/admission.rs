@@ -40,8 +40,8 @@ pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Admission reserves at most this much log space. A request that is then delayed, queued or redirected would allocate
-/// and free a larger space in vain.
+/// Admission reserves at most this much log space. Otherwise a request that is then delayed, queued or redirected would
+/// allocate a large space and free it unused.
 const EARLY_LOG_BYTES_MAX: usize = 512 << 10;
 
 /// The source of a command that is not a new request of a client.
@@ -54,7 +54,7 @@ pub enum Caller<'a> {
     BlockedClient(&'a BlockedCall),
 }
 
-/// The log space that a request reserves when it has its slots. `None` if admission has reserved all that it needs.
+/// The whole log space of a large write, which reserves it after it has locked its slots. `None` for other requests.
 pub type LateLogBytes = Option<NonZeroUsize>;
 
 /// Why the state of the server is checked.
@@ -295,7 +295,7 @@ impl Admission<'_> {
     }
 
     /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
-    /// before it changes anything. A large request reserves only a part now.
+    /// before it changes anything. For a large write, reserves only a part, and returns the whole size.
     #[inline]
     fn reserve_log_space(
         self,

@@ -25,7 +25,7 @@ pub enum DelayReason {
     /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
     /// Checkpoints or an index are behind and the request writes, the cluster bus is behind and the request publishes,
-    /// or a slot of the request is handed over.
+    /// the disk is full, or a slot of the request is handed over.
     Throttle { delay_ms: u64 },
     /// The request could use a key that is migrating to another server. It waits until the migration with this
     /// generation ends.
@@ -50,6 +50,8 @@ pub(super) enum Access {
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
 /// The request needs a slot that is handed over to another shard. The client tries again a little later.
 pub(super) const HANDOVER: DelayReason = DelayReason::Throttle { delay_ms: 1 };
+/// The request waits for disk space. It leaves the queues for slots, so that it delays no reads.
+const DISK_FULL: DelayReason = DelayReason::Throttle { delay_ms: 1 };
 /// Time after which a publisher checks again if the cluster bus has room.
 const BUS_RETRY_MS: u64 = 2;
 
@@ -159,12 +161,14 @@ impl BatchRunner<'_> {
         if error == redirect::HANDING_OVER && !session.waits_for_locks {
             return NotRun::Delayed(HANDOVER);
         }
+        if error.code() == "MISCONF" && self.may_wait_for_space(session) {
+            return NotRun::Delayed(DISK_FULL);
+        }
         if self.is_temporary(&error, session) { NotRun::Delayed(SLOTS_BUSY) } else { NotRun::Rejected(error) }
     }
 
     fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
         match error.code() {
-            "MISCONF" => self.may_wait_for_space(session),
             "BUSY" => session.relay_buffer.is_some() || session.slot_import.is_some(),
             "LOADING" => self.may_wait_for_load(session),
             "READONLY" | "MASTERDOWN" => self.engine.is_becoming_primary(),

@@ -8,6 +8,7 @@ use super::testing::TestServer;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::config::choices::ProtectedAction;
+use crate::engine::persistence_state::LogStatus;
 use crate::log::journal::{Journal, JournalOptions};
 use crate::log::simulated_disk::SimulatedDisk;
 
@@ -196,6 +197,28 @@ fn a_write_that_the_log_refuses_is_not_delayed() {
     let (progress, reply) = server.run_batch(0, &[b"SET", b"a", b"1"], &[3]);
     assert_eq!(progress, BatchProgress { completed: 1, delay_reason: None });
     assert!(reply.starts_with(b"-MISCONF "), "{}", reply.escape_ascii());
+}
+
+#[test]
+fn a_large_write_waits_for_its_slot_without_log_space_and_for_space_without_its_slot() {
+    let mut server = TestServer::new();
+    let (engine, disk) = (server.engine.clone(), SimulatedDisk::new(1, 16 << 20));
+    disk.set_capacity(16 << 20);
+    let options = JournalOptions { segment_bytes: 16 << 20, ..JournalOptions::new(engine.background_lane() + 1) };
+    let journal = Journal::create(Arc::new(disk), options).unwrap();
+    engine.change_feeds(|feeds| feeds.set_log(Some(journal.clone())));
+    engine.persistence.set_log_status(LogStatus { can_free_space: true, ..LogStatus::default() });
+    let value = vec![b'v'; 8 << 20];
+    let waits_for_slot = |server: &mut TestServer| {
+        let (progress, _) = server.run_batch(0, &[b"SET", b"held", &value], &[3]);
+        matches!(progress.delay_reason, Some(DelayReason::SlotsBusy { .. }))
+    };
+    let other_thread = lock_order::simulate_other_thread(|| engine.keyspace.lock(SlotId::of_key(b"held")));
+    // The disk is too small for this write, so a reservation would stop the log.
+    assert!(waits_for_slot(&mut server) && journal.is_running());
+    drop(other_thread);
+    assert!(!waits_for_slot(&mut server));
+    assert_eq!(server.run_as(1, "GET held"), "$-1\r\n");
 }
 
 #[test]

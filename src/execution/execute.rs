@@ -213,7 +213,7 @@ impl<'e> BatchRunner<'e> {
         Ok(failed)
     }
 
-    /// Reserves the log space of a large write that is about to run.
+    /// Reserves the log space of a large write that is about to run. The caller holds its slots.
     #[cold]
     fn reserve_late(self, cx: &Cx<'_>, bytes: usize) -> Result<(), NotRun> {
         let reserved = self.worker.effect_sink().map_or(Ok(()), |sink| sink.reserve(self.worker.index, bytes));

@@ -252,12 +252,12 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Frees the preallocated space of a file without a writer, except for at least `kept_bytes`.
+    /// Frees the preallocated space except for at least `kept_bytes`. `&mut self` proves that the file has no writer.
     pub fn shrink(&mut self, kept_bytes: usize) {
         self.truncate(kept_bytes);
     }
 
-    /// Truncates the file to at least `kept_bytes`. No writer may use the space after that.
+    /// Truncates the file to at least `kept_bytes`. No writer may use the space after the new end.
     fn truncate(&self, kept_bytes: usize) {
         let len = kept_bytes.next_multiple_of(PREALLOCATE_STEP_BYTES);
         let _preallocation = self.preallocation_lock.lock();

@@ -611,7 +611,7 @@ fn a_large_write_allocates_no_log_space_before_it_runs() {
     let directory = DataDirectory::new();
     let server = Server::start_on(&directory, &["--appendfsync", "always"]);
     let mut client = server.client();
-    // With this policy, the journal allocates space by writing zeros.
+    // With `appendfsync always`, the journal allocates space by writing zeros.
     let written_bytes = || -> u64 {
         let counters =
             fs::read_to_string(format!("/proc/{}/io", server.process_id())).expect("the counters of the process");
