@@ -66,11 +66,12 @@ pub(super) fn verify(payload: &[u8]) -> Option<(&[u8], RdbDialect)> {
     (is_unchecked || crc64(0, checked) == checksum).then_some((body, dialect))
 }
 
-/// Returns true if Redis 7.0 and Valkey can both read this valid payload.
+/// Returns true if Redis 7.0 and Valkey can both read this valid payload. Valkey refuses the version 0.
 pub fn is_portable(payload: &[u8]) -> bool {
     let version = payload.len().checked_sub(FOOTER_BYTES).and_then(|at| payload[at..].first_chunk());
-    let is_old = version.is_some_and(|version| u16::from_le_bytes(*version) <= RdbDialect::Redis.version());
-    is_old && payload.first().is_some_and(|type_byte| !value::is_expiring_hash(*type_byte))
+    let is_known =
+        version.is_some_and(|version| (1..=RdbDialect::Redis.version()).contains(&u16::from_le_bytes(*version)));
+    is_known && payload.first().is_some_and(|type_byte| !value::is_expiring_hash(*type_byte))
 }
 
 /// Returns the payload with a corrected checksum.

@@ -170,6 +170,11 @@ fn test_replication(is_cairn_primary: bool) {
         let payload = writer.run(&format!("DUMP small{round}")).bytes().to_vec();
         let restored = format!("restored{round}").into_bytes();
         assert_eq!(writer.command(&[b"RESTORE".to_vec(), restored, b"0".to_vec(), payload]), Reply::ok());
+        if is_cairn_primary {
+            // Like Redis, Cairn accepts a payload of version 0. Valkey refuses it.
+            let payload = b"\0\x80\0\0\0\x02hi\0\0\xd0RtL\x8b\xce\xb7\xd2";
+            assert_eq!(writer.command(&[&b"RESTORE"[..], b"version-0", b"0", payload, b"REPLACE"]), Reply::ok());
+        }
     };
     let check_hashes = |reader: &mut Client, round: u64| {
         for name in ["small", "copied", "restored", "set-with-expiry"] {
