@@ -54,7 +54,7 @@ pub enum Caller<'a> {
     BlockedClient(&'a BlockedCall),
 }
 
-/// The whole log space of a large write, which reserves it after it has locked its slots. `None` for other requests.
+/// The whole log space of a large write, or `None`. The write reserves this space after locking its slots.
 pub type LateLogBytes = Option<NonZeroUsize>;
 
 /// Why the state of the server is checked.
@@ -295,7 +295,7 @@ impl Admission<'_> {
     }
 
     /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
-    /// before it changes anything. For a large write, reserves only a part, and returns the whole size.
+    /// before it changes anything. For a large write, reserves only a part, and returns all bytes that it needs.
     #[inline]
     fn reserve_log_space(
         self,

@@ -24,8 +24,10 @@ use crate::resp::ReplyError;
 pub enum DelayReason {
     /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
-    /// Checkpoints or an index are behind and the request writes, the cluster bus is behind and the request publishes,
-    /// the disk is full, or a slot of the request is handed over.
+    /// A short wait, for one of these causes:
+    /// - The request writes, and the disk is full, or checkpoints or an index are behind.
+    /// - The request publishes, and the cluster bus is behind.
+    /// - A slot of the request is handed over.
     Throttle { delay_ms: u64 },
     /// The request could use a key that is migrating to another server. It waits until the migration with this
     /// generation ends.

@@ -40,9 +40,9 @@ impl Connection {
             }
             self.handle.wake();
         }
-        // End a wait for slots, so that the request gets the error BUSY now.
-        let waits_for_slots = matches!(self.delay, Some(RequestDelay::Slots(_)));
-        if waits_for_slots {
+        // End a wait for slots or disk space, so that the request gets its error now.
+        let must_retry = matches!(self.delay, Some(RequestDelay::Slots(_) | RequestDelay::Throttle(_)));
+        if must_retry {
             self.delay = None;
             self.handle.set_flag(flag::BLOCKED, false);
         }
@@ -64,7 +64,7 @@ impl Connection {
         }
         let count = read.unwrap_or(0);
         let has_deferred_requests = std::mem::take(&mut self.has_deferred_requests);
-        if count == 0 && !waits_for_slots && !has_deferred_requests {
+        if count == 0 && !must_retry && !has_deferred_requests {
             return;
         }
         if count > 0 {

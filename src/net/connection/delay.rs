@@ -8,7 +8,7 @@ use crate::net::worker::WorkerShared;
 
 /// Why requests must wait.
 pub(super) enum RequestDelay {
-    /// Writes are slowed down until this time, because checkpoints take too long.
+    /// Try again after this time. `DelayReason::Throttle` lists the causes.
     Throttle(Timer),
     /// A long command uses a slot. Try again after this time. `None`: wait until it is the client's turn.
     Slots(Option<Timer>),
