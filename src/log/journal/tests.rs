@@ -181,19 +181,28 @@ fn a_large_change_needs_space_for_its_checkpoint_too() {
     wait_until(|| journal.reserve(0, 20 << 10).is_ok());
 }
 
-#[test]
-fn an_unused_reservation_frees_its_space() {
+fn used_bytes(disk: &SimulatedDisk) -> u64 {
+    disk.total_bytes().unwrap() - disk.free_bytes().unwrap()
+}
+
+/// Reserves 3 MB in a new journal. Also returns the used bytes of the disk before the reservation.
+fn journal_with_large_reservation() -> (SimulatedDisk, Arc<Journal>, u64) {
     let disk = SimulatedDisk::new(4, 4 << 20);
     let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 4 << 20));
     append(&journal, 0, 1, 1).unwrap();
     wait_until(|| journal.core.preallocator.is_sleeping());
-    let used_bytes = || disk.total_bytes().unwrap() - disk.free_bytes().unwrap();
     disk.set_capacity(64 << 20);
-    let used_before = used_bytes();
+    let used_before = used_bytes(&disk);
     journal.reserve(0, 3 << 20).unwrap();
-    assert!(used_bytes() > used_before + (2 << 20));
+    (disk, journal, used_before)
+}
+
+#[test]
+fn an_unused_reservation_frees_its_space() {
+    let (disk, journal, used_before) = journal_with_large_reservation();
+    assert!(used_bytes(&disk) > used_before + (2 << 20));
     journal.end_reservation(0);
-    assert_eq!(used_bytes(), used_before);
+    assert_eq!(used_bytes(&disk), used_before);
 
     // A rotation no longer needs this space, and the next large change gets a new check.
     disk.set_capacity(used_before + (2 << 20));
@@ -205,18 +214,11 @@ fn an_unused_reservation_frees_its_space() {
 #[test]
 fn a_rotation_during_a_large_reservation_leaves_no_unused_space() {
     for (free_bytes, is_rotated) in [(32 << 20, true), (2 << 20, false)] {
-        let disk = SimulatedDisk::new(4, 4 << 20);
-        let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 4 << 20));
-        append(&journal, 0, 1, 1).unwrap();
-        wait_until(|| journal.core.preallocator.is_sleeping());
-        let used_bytes = || disk.total_bytes().unwrap() - disk.free_bytes().unwrap();
-        disk.set_capacity(64 << 20);
-        let used_before = used_bytes();
-        journal.reserve(0, 3 << 20).unwrap();
-        disk.set_capacity(used_bytes() + free_bytes);
+        let (disk, journal, used_before) = journal_with_large_reservation();
+        disk.set_capacity(used_bytes(&disk) + free_bytes);
         assert_eq!(journal.rotate().is_ok(), is_rotated);
         journal.end_reservation(0);
-        assert!(used_bytes() < used_before + (1 << 20), "{free_bytes} free bytes");
+        assert!(used_bytes(&disk) < used_before + (1 << 20), "{free_bytes} free bytes");
     }
 }
 
