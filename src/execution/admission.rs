@@ -40,8 +40,8 @@ pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Admission reserves at most this much log space. Otherwise a request that is then delayed, queued or redirected would
-/// allocate a large space and free it unused.
+/// Admission reserves at most this much log space. A large write reserves more only when it runs, because it can
+/// first be delayed, queued or redirected.
 const EARLY_LOG_BYTES_MAX: usize = 512 << 10;
 
 /// The source of a command that is not a new request of a client.
@@ -295,7 +295,7 @@ impl Admission<'_> {
     }
 
     /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
-    /// before it changes anything. For a large write, reserves only a part, and returns all bytes that it needs.
+    /// before it changes anything. For a large write, reserves only a part, and returns the total number of bytes.
     #[inline]
     fn reserve_log_space(
         self,

@@ -25,7 +25,8 @@ pub enum DelayReason {
     /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
     /// A short wait, for one of these causes:
-    /// - The request writes, and the disk is full, or checkpoints or an index are behind.
+    /// - The request writes, and the disk is full.
+    /// - The request writes, and checkpoints or an index are behind.
     /// - The request publishes, and the cluster bus is behind.
     /// - A slot of the request is handed over.
     Throttle { delay_ms: u64 },

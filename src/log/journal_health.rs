@@ -63,7 +63,7 @@ pub enum JournalError {
 }
 
 impl JournalError {
-    /// Returns the reason for clients. For errors of the system, it has the words of Redis.
+    /// Returns the reason for clients. For errors of the system, the text is the same as in Redis.
     pub fn reason(self) -> String {
         match self {
             JournalError::Full => "No space left on device".into(),

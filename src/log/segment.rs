@@ -252,7 +252,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Frees the preallocated space except for at least `kept_bytes`. `&mut self` proves that the file has no writer.
+    /// Frees preallocated space, but keeps at least `kept_bytes`. The file has no writer, because the caller owns it.
     pub fn shrink(&mut self, kept_bytes: usize) {
         self.truncate(kept_bytes);
     }
@@ -609,7 +609,7 @@ impl SegmentWriter {
         self.preallocated_end = self.segment.segment_file.preallocated_bytes();
     }
 
-    /// Frees the preallocated space after the records, except for at least `kept_bytes`.
+    /// Frees the preallocated space after the records, but keeps at least `kept_bytes`.
     pub fn shrink(&mut self, kept_bytes: usize) {
         self.segment.segment_file.truncate(self.end + kept_bytes);
         self.refresh_preallocated();

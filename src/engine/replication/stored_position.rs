@@ -125,7 +125,7 @@ impl Engine {
         self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
         let catalog_digest = self.catalog.current().digest();
-        // Keep the ids locked, so that no change of them or of the write defaults is missing in the file.
+        // Keep the ids locked, so that the file gets the latest ids and write defaults.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
             blocks,

@@ -1,7 +1,7 @@
 //! The write defaults for the stream of a Redis primary. The replica reads them in each handshake.
 //!
-//! The values belong to the stream, because its backlog has writes of Redis. So the server keeps them after a
-//! promotion, stores them with the stream, and tells them to its own replicas.
+//! The writes of Redis in the backlog still need these values. So the server keeps them after a promotion, stores
+//! them with the stream, and sends them to its own replicas.
 //! The effects of Cairn do not depend on them.
 
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl Engine {
         defaults.to_stored() != old
     }
 
-    /// Writes the write defaults into the header of the stored stream.
+    /// Stores the write defaults in the header of the stored stream.
     pub(super) fn store_write_defaults(&self) {
         // `store_stream` holds this lock while it makes a new header.
         let _ids = self.replication.ids.lock();
