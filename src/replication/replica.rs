@@ -202,6 +202,16 @@ impl Handshake {
         self.write_defaults.as_deref()
     }
 
+    /// Returns true if the stream keeps its replication id after `sync`. Then its writes still come from the same server.
+    pub fn keeps_replication_id(&self, sync: &HandshakeAction) -> bool {
+        match sync {
+            HandshakeAction::PartialSync { replication_id: None } => true,
+            HandshakeAction::PartialSync { replication_id: Some(id) }
+            | HandshakeAction::FullSync { replication_id: id, .. } => *id == self.info.history.end.id,
+            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) | HandshakeAction::Rewind { .. } => false,
+        }
+    }
+
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
     pub fn primary_history(&self) -> Option<&History> {
         self.primary_history.as_ref()

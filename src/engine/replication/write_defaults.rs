@@ -61,6 +61,13 @@ impl Engine {
             // The new writes need no values, but the backlog of this server can still need the known ones.
             (Ok([]), Dialect::Cairn) if !is_full_sync => return false,
             (Ok([]), _) => None,
+            (Err(reply), _) if old.is_some() && handshake.keeps_replication_id(sync) => {
+                tracing::warn!(
+                    "This replica keeps the last known bf-*, cf-* and ts-* directives of its primary, because the \
+                     primary has refused to send them again: {reply}"
+                );
+                defaults.current.load_full()
+            }
             (Err(reply), _) => {
                 tracing::warn!(
                     "New filters and time series get the bf-*, cf-* and ts-* directives of this replica, because the \

@@ -73,14 +73,14 @@ fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
         server.client().wait_for("EXISTS done", &Reply::Integer(1));
         check(&mut server.client(), conversation);
     }
-    // The primary refuses CONFIG GET, so the replicas use their own value. Later, it sends a new value.
-    for (key, directives, capacity) in [("second", "", 100), ("third", "bf-initial-size 9", 9)] {
+    // The primary has a new value. Later, it refuses CONFIG GET.
+    for (key, directives) in [("second", "bf-initial-size 9"), ("third", "")] {
         drop(stream);
         stream = accept_as_redis_8(&listener, directives, None);
         stream.write_all(encode(&format!("BF.ADD {key} a")).as_bytes()).expect("send the stream");
         for server in [&replica, &chained] {
             server.client().wait_for(&format!("EXISTS {key}"), &Reply::Integer(1));
-            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:{capacity}]"));
+            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:9]"));
         }
     }
     // A replica that lags gets a write of Redis from the backlog of a promoted Cairn.
@@ -133,6 +133,34 @@ fn the_backlog_keeps_the_directives_of_redis_through_promotions_and_restarts() {
         }
         check(&mut server.client(), "BF.INFO bloom CAPACITY => [:9]\nREPLICAOF NO ONE");
         primary = Some(server.kill_and_restart(directory, OPTIONS));
+    }
+}
+
+#[test]
+fn a_chain_keeps_the_known_directives_while_the_same_primary_refuses_config_get() {
+    let (listener, directory) = (TcpListener::bind("127.0.0.1:0").expect("listen"), DataDirectory::new());
+    let port = listener.local_addr().expect("an address").port().to_string();
+    let options = [OPTIONS, &["--replicaof", "127.0.0.1", &port]].concat();
+    let chained = Server::start_with(OPTIONS);
+    check(&mut chained.client(), "SAVE");
+    let snapshot = fs::read(chained.path("dump.rdb")).expect("read the snapshot");
+    let mut replica = Server::start_on(&directory, &options);
+    // A full sync with the values, a full sync without them, and a partial sync after a restart.
+    let syncs = [("ts-duplicate-policy sum", Some(&snapshot[..])), ("", Some(&snapshot[..])), ("", None)];
+    for (number, (directives, snapshot)) in syncs.into_iter().enumerate() {
+        let mut stream = accept_as_redis_8(&listener, directives, snapshot);
+        wait_for_link(&mut replica.client());
+        chained.client().run(&format!("REPLICAOF 127.0.0.1 {}", replica.port()));
+        let writes = [format!("TS.ADD {number} 1 2"), format!("TS.ADD {number} 1 3"), format!("SET done{number} 1")];
+        stream.write_all(writes.map(|line| encode(&line)).concat().as_bytes()).expect("send the stream");
+        for server in [&replica, &chained] {
+            server.client().wait_for(&format!("EXISTS done{number}"), &Reply::Integer(1));
+            check(&mut server.client(), &format!("TS.GET {number} => [:1 +5]"));
+        }
+        assert_eq!(replica.log().contains("keeps the last known"), directives.is_empty());
+        if number == 1 {
+            replica = replica.kill_and_restart(&directory, &options);
+        }
     }
 }
 
