@@ -170,9 +170,13 @@ impl Lane {
 
     /// Returns the disk space that a reservation of `bytes` bytes must allocate. For a new segment, this is `bytes`.
     pub fn missing_bytes(&self, bytes: usize) -> usize {
-        let needed = self.writer.end() + bytes + SEALED_RECORD_BYTES;
-        let needs_new_segment = needed > self.writer.segment().segment_file().capacity();
-        if needs_new_segment { bytes } else { bytes.saturating_sub(self.writer.available_bytes()) }
+        if self.end_in_segment(bytes).is_none() { bytes } else { bytes.saturating_sub(self.writer.available_bytes()) }
+    }
+
+    /// Returns the length of the segment with `bytes` more bytes and its `sealed` record, or `None` if they do not fit.
+    fn end_in_segment(&self, bytes: usize) -> Option<usize> {
+        let end = self.writer.end() + bytes + SEALED_RECORD_BYTES;
+        (end <= self.writer.segment().segment_file().capacity()).then_some(end)
     }
 
     #[inline]
@@ -198,13 +202,11 @@ impl Lane {
                 core.handle_error("starting a segment", error);
             }
         }
-        let needed = self.writer.end() + bytes + SEALED_RECORD_BYTES;
         let file = self.writer.segment().segment_file();
-        if needed > file.capacity() {
-            switched?;
-            self.start_next_segment(core, bytes, generation)?;
-        } else if needed > file.preallocated_bytes() {
-            core.preallocate(file, needed)?;
+        match self.end_in_segment(bytes) {
+            None => switched.and_then(|()| self.start_next_segment(core, bytes, generation))?,
+            Some(end) if end > file.preallocated_bytes() => core.preallocate(file, end)?,
+            Some(_) => {}
         }
         if self.generation != generation {
             self.failed_generation = generation;
