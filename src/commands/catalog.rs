@@ -15,6 +15,9 @@ pub(super) fn change_catalog<R>(
     work: impl FnOnce(&CatalogStore) -> Result<R, String>,
 ) -> Result<R, ReplyError> {
     let engine = &cx.worker.engine;
+    if cx.in_exec {
+        cx.keyspace.pending_effects.keep_old_catalog(engine.catalog.current());
+    }
     // The file of the catalog changes before the replication stream does.
     let was_in_doubt = cx.keyspace.pending_effects.set_position_in_doubt(true);
     let result = work(&engine.catalog).map_err(|error| {

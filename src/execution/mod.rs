@@ -42,8 +42,8 @@ pub mod spec;
 pub mod statistics;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
-mod transaction_space;
 pub mod transactions;
+mod undo;
 mod unlocked;
 
 pub use context::{CommandResult, Cx, Handler};

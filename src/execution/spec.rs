@@ -67,10 +67,6 @@ pub const ASKS: Flags = 1 << 41;
 pub const MIGRATES: Flags = 1 << 42;
 /// Only in Cairn: may use the keys that a time series names. See `linked_slots.rs`.
 pub const FOLLOWS_LINKS: Flags = 1 << 43;
-/// Only in Cairn: copies or moves the value of its first key. The log may need the whole value. See `transaction_space.rs`.
-pub const COPIES_VALUE: Flags = 1 << 44;
-/// Only in Cairn: reads whole keys, and stores a result that can be as large as they are. See `transaction_space.rs`.
-pub const STORES_RESULT: Flags = 1 << 45;
 
 /// Only in Cairn: the arguments after the key are ranks. Used to prefetch elements.
 pub const BY_RANK: Flags = 1 << 38;

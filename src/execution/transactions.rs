@@ -9,12 +9,13 @@ use super::queue;
 use super::replication::copy_check;
 use super::spec::{ADMIN, WRITE};
 use super::statistics::{self, Traffic};
-use super::transaction_space::prepare_log_space;
+use super::undo::undo_if_refused;
 use crate::base::clock;
 use crate::engine::OnExpired;
 use crate::engine::clients::session::Transaction;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::propagation::feeds::Propagator;
+use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 
 pub fn unwatch_all(cx: &mut Cx<'_>) {
@@ -34,8 +35,12 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.reply.null_array();
         return Ok(());
     }
-    prepare_log_space(cx, transaction).map_err(|reason| ReplyError::discarded_transaction(&reason))?;
-    run_queue(cx, transaction, request_log_bytes);
+    let (db, lacks_database) = (cx.session.db, cx.session.lacks_database);
+    if let Err(refusal) = run_queue(cx, transaction, request_log_bytes) {
+        cx.session.select(db);
+        cx.session.lacks_database = lacks_database;
+        return Err(ReplyError::discarded_transaction(&effects::log_stopped_error(cx, refusal)));
+    }
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
     }
@@ -88,9 +93,10 @@ fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
 
-/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects.
-fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usize) {
-    let (exec, changes_before) = (cx.command, cx.keyspace.changes);
+/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects. Fails if the log has
+/// refused a write, and the transaction was undone.
+fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usize) -> Result<(), JournalError> {
+    let (exec, changes_before, mut outcome) = (cx.command, cx.keyspace.changes, Ok(()));
     cx.in_exec = true;
     cx.reply.array(transaction.queue.len());
     for queued in &transaction.queue {
@@ -109,7 +115,7 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
             copy_check::begin_local_write(cx);
         }
         let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
-        let reply_start = output_len(cx);
+        let (reply_start, had_refusal) = (output_len(cx), cx.keyspace.pending_effects.refusal().is_some());
         let failed = run_handler(cx, &args);
         cx.keyspace.pending_effects.release_unused_additions(request_log_bytes);
         if cx.engine().is_replica() != was_replica {
@@ -122,6 +128,10 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
         };
         statistics::record_traffic(cx.worker, cx.session, cx.command, &args, took_ns, traffic);
         statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
+        if !had_refusal && let Some(refusal) = undo_if_refused(cx) {
+            outcome = Err(refusal);
+            break;
+        }
     }
     cx.worker.broadcast_invalidations();
     cx.in_exec = false;
@@ -130,4 +140,5 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
     // The changes and effects of the queued commands are already recorded. EXEC has none of its own.
     cx.keyspace.effect = Effect::default();
     cx.keyspace.changes = changes_before;
+    outcome
 }

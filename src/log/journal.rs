@@ -277,12 +277,6 @@ impl Journal {
         }
     }
 
-    /// Returns true if the disk has space for records of `bytes` bytes, and for their checkpoint. Reserves nothing,
-    /// but deletes the spare files if space is short.
-    pub fn has_space(&self, lane: usize, bytes: usize) -> bool {
-        self.core.check_space_for_large_change(lane, bytes).is_ok()
-    }
-
     #[inline]
     fn reserve_space(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         let core = &*self.core;

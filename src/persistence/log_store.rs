@@ -88,7 +88,7 @@ pub struct LogStore {
     /// `None` after the log is closed, and while checkpoints are paused.
     checkpointer: OrderedMutex<Option<Checkpointer>>,
     key_counter: Arc<dyn LiveKeyCounter>,
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     /// Records that recovery has dropped. Empty after the first checkpoint.
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.

@@ -20,6 +20,7 @@ mod load_progress;
 pub mod log_directory;
 pub mod log_snapshot;
 pub mod log_store;
+mod logged_slots;
 mod module_commands;
 pub mod offline_log;
 pub mod pacer;

@@ -14,6 +14,7 @@ mod idle;
 mod replace_data_set;
 mod replication;
 mod save;
+mod undo;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -190,8 +191,10 @@ impl PersistenceService {
         let log = service.log.lock().clone();
         service.update_log_status(log.as_deref());
         engine.open_indexes();
+        let service = Arc::new(service);
+        engine.feeds.logged_slots.get_or_init(|| Arc::downgrade(&service) as _);
         engine.persistence.end_loading();
-        Ok(Arc::new(service))
+        Ok(service)
     }
 
     /// Returns true if there may be a data set to load.

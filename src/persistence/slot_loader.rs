@@ -78,10 +78,17 @@ pub fn load_slots(
 }
 
 /// Reason why a slot was not loaded.
-enum SlotLoadError {
+pub(super) enum SlotLoadError {
     Slot(String),
     /// The configuration does not fit the data. So loading must stop.
     Config(String),
+}
+
+impl SlotLoadError {
+    pub fn into_reason(self) -> String {
+        let (SlotLoadError::Slot(reason) | SlotLoadError::Config(reason)) = self;
+        reason
+    }
 }
 
 impl From<ReplayError> for SlotLoadError {
@@ -99,7 +106,8 @@ impl From<SlotFault> for SlotLoadError {
     }
 }
 
-fn load_slot(
+/// Replays a slot in the keyspace of `engine`, where it must be empty.
+pub(super) fn load_slot(
     engine: &Engine,
     version: &TablespaceVersion,
     index: &SlotIndex,
@@ -154,9 +162,5 @@ pub fn reencode_values(engine: &Engine) -> Result<(), String> {
 
 /// Removes all keys of a slot.
 pub fn clear_slot(engine: &Engine, slot: SlotId) {
-    let mut guard = engine.keyspace.lock(slot);
-    let databases = guard.db_index_end();
-    for index in 0..databases {
-        drop(guard.take_db(index));
-    }
+    drop(engine.keyspace.lock(slot).take_all_dbs());
 }

@@ -26,6 +26,12 @@ impl<'k> SlotGuard<'k> {
         self.change_db(index, |slot, _| slot.take_keys(index))
     }
 
+    /// Removes all databases and returns them.
+    pub fn take_all_dbs(&mut self) -> Vec<(DbIndex, Db)> {
+        let indexes: Vec<DbIndex> = self.dbs().map(|(index, _)| index).collect();
+        indexes.into_iter().map(|index| (index, self.take_db(index))).collect()
+    }
+
     /// Stores `db` in place of a database that was taken.
     pub fn put_db(&mut self, index: DbIndex, db: Db) {
         self.change_db(index, |slot, hasher| slot.put_keys(index, db, hasher));

@@ -148,6 +148,17 @@ fn assert_complete(server: &Server, counts: &[usize; WRITERS]) {
     }
 }
 
+fn compact_log(client: &mut Client) {
+    client.run("BGREWRITEAOF");
+    wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+}
+
+fn assert_flush_frees_space(client: &mut Client) {
+    wait_until("the keys can be deleted", || !client.run("FLUSHALL").is_error());
+    compact_log(client);
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+}
+
 /// Returns arguments for a server whose data is on the small disk. Its log messages are written to another disk.
 fn arguments(path: &Path) -> [String; 6] {
     let words = ["--dir", path.to_str().expect("UTF-8"), "--log-checkpoint-bytes", "1mb", "--io-threads", "2"];
@@ -307,6 +318,24 @@ fn a_write_that_is_too_large_for_the_disk_is_refused_and_the_others_go_on() {
         assert!(disk.free_bytes() > IMAGE_BYTES / 2, "{} bytes are free", disk.free_bytes());
     }
     assert_eq!(large.command(&["SET", "large", &"x".repeat(10 << 20)]), Reply::ok());
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_write_that_waits_for_space_gets_a_reply_during_a_busy_script() {
+    let Some(disk) = small_disk("a_write_that_waits_for_space", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    // With one worker, the script stops the timer of the waiting write.
+    let options = ["--dir", path.to_str().expect("UTF-8"), "--io-threads", "1", "--busy-reply-threshold", "100"];
+    let server = Server::start_on(&messages, &options);
+    let (mut writer, mut script) = (server.client(), server.client());
+    check(&mut writer, "SET key value => +OK");
+    writer.send(&encode_command(&["SET", "large", &"x".repeat(50 << 20)]));
+    wait_until("the write lacks space", || server.log().contains("Writes are refused"));
+    script.send_line("EVAL \"while true do end\" 0");
+    assert!(writer.reply().is_error());
+    wait_until("the script is killed", || !writer.run("SCRIPT KILL").is_error());
+    assert!(script.reply().is_error());
 }
 
 #[test]
@@ -530,8 +559,7 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
     for number in 0..200 {
         client.command(&["ZADD", "{a}large", "1", &format!("{number}{}", "m".repeat(100_000))]);
     }
-    client.run("BGREWRITEAOF");
-    wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    compact_log(&mut client);
     // Checkpoints need about 35 MB of this space, and a copy needs 40 MB.
     disk.fill_up_to(55 << 20);
     for lines in [
@@ -539,6 +567,7 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         &["INCR count", "RENAME {a}large {a}other", "RENAME {a}other moved"],
         &["INCR count", "MOVE {a}large 1", "SELECT 1", "COPY {a}large copy", "DEL {a}large", "SELECT 0"],
         &["ZRANGESTORE part {a}large 0 -1", "DEL {a}large"],
+        &["INCR count", "ZRANGESTORE part {a}large 0 -1", "DEL {a}large"],
         &["INCR count", "ZUNIONSTORE union 2 missing {a}large", "DEL {a}large"],
         &["EVAL \"return redis.call('COPY', KEYS[1], KEYS[2])\" 2 {a}large copy", "INCR count", "DEL {a}large"],
     ] {
@@ -549,17 +578,66 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         assert!(reply.is_error() || reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
         check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");
     }
-    // Nobody knows the size of this result in advance. The transaction stops there.
-    wait_until("writes work", || !client.run("SET other 1").is_error());
-    check(&mut client, "MULTI\nSET other 2\nZRANGESTORE part {a}large 0 -1\nDEL {a}large");
-    assert_eq!(client.run("EXEC").items().iter().map(Reply::is_error).collect::<Vec<_>>(), [false, true, true]);
-    check(&mut client, "ZCARD {a}large => :200");
     // A small intersection and a copy within a slot need no space.
     wait_until("writes work", || !client.run("SET other 1").is_error());
     check(&mut client, "MULTI\nZADD small 1 m\nZINTERSTORE both 2 {a}large small\nEXEC => [:1 :0]");
     check(&mut client, "MULTI\nINCR count\nRENAME {a}large {a}other\nEXEC => [:1 +OK]");
     disk.empty();
     check(&mut client, "MULTI\nINCR count\nRENAME {a}other moved\nEXEC => [:2 +OK]");
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_transaction_or_script_that_outgrows_the_disk_is_undone() {
+    const GROW: &str = "for i = 1, 100 do redis.call('setrange', 'big' .. i, 0, string.rep('v', 1e6)) end";
+    const LIBRARY: &str = "#!lua name=l\n\
+        redis.register_function{function_name='f', callback=function() return 7 end, flags={'no-writes'}}";
+    const STATE: &str = r#"
+        FT.SEARCH index @tag:{old} NOCONTENT  => [:1 "doc:1"]
+        FT.SEARCH index @tag:{new} NOCONTENT  => [:0]
+        FT._LIST                              => [_]
+        TS.QUERYINDEX name=raw                => ["raw"]
+        FCALL_RO f 0                          => :7
+    "#;
+    let Some(disk) = small_disk("a_transaction_or_script_that_outgrows", 128 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let options = ["--dir", path.to_str().expect("UTF-8")];
+    let (server, replica) = (Server::start_on(&messages, &options), Server::start());
+    let mut client = server.client();
+    check(&mut replica.client(), &format!("REPLICAOF 127.0.0.1 {}", server.port()));
+    wait_for_link(&mut replica.client());
+    client.command(&["FUNCTION", "LOAD", LIBRARY]);
+    check(&mut client, "FT.CREATE index PREFIX 1 doc: SCHEMA tag TAG\nHSET doc:1 tag old");
+    check(&mut client, "TS.CREATE raw LABELS name raw\nTS.CREATE sum\nTS.CREATERULE raw sum AGGREGATION sum 10");
+    compact_log(&mut client);
+    check(&mut client, "TS.ADD raw 1 1\nRPUSH list a b\nCOPY list list DB 3\nBF.ADD bloom a");
+    let grow = format!("EVAL \"{GROW}\" 0");
+    let changes = "HSET doc:1 tag new\nTS.ADD raw 20 1\nLPOP list\nBF.ADD bloom b\nSELECT 3\nDEL list";
+    let catalog = "FT.CREATE other SCHEMA text TEXT\nFUNCTION DELETE l";
+    for (lines, last, code) in [
+        (format!("MULTI\n{changes}\n{grow}"), "EXEC", "EXECABORT"),
+        (format!("MULTI\nSWAPDB 0 3\n{catalog}\n{grow}"), "EXEC", "EXECABORT"),
+        (format!("MULTI\nFLUSHALL\n{grow}"), "EXEC", "EXECABORT"),
+        ("PING".into(), &format!("EVAL \"redis.call('del', 'doc:1', 'raw') {GROW}\" 0"), "MISCONF"),
+        ("PING".into(), &format!("EVAL \"redis.call('del', 'list') pcall(function() {GROW} end)\" 0"), "MISCONF"),
+    ] {
+        // Each change must continue the log of its slot.
+        wait_until("writes work", || !client.run("RPUSH list c").is_error());
+        let digest = client.run("DEBUG DIGEST");
+        lines.lines().for_each(|line| assert!(!client.run(line).is_error(), "{line}"));
+        let error = client.run(last).error();
+        assert!(error.starts_with(code) && error.contains("No space left on device"), "{lines}: {error}");
+        assert_eq!(client.run("DEBUG DIGEST"), digest, "{lines} {last}");
+        check(&mut client, STATE);
+    }
+    wait_until("writes work", || !client.run("TS.ADD raw 30 1").is_error());
+    check(&mut client, "TS.RANGE sum - + => [[:0 +1]]\nWAIT 1 19000 => :1");
+    let digest = client.run("DEBUG DIGEST");
+    let server = server.kill_and_restart(&messages, &options);
+    for server in [&server, &replica] {
+        assert_eq!(server.client().run("DEBUG DIGEST"), digest);
+        check(&mut server.client(), STATE);
+    }
 }
 
 #[test]
@@ -574,12 +652,9 @@ fn a_large_script_leaves_space_for_its_checkpoint() {
     for value_bytes in [100_000, 10 << 20, 1 << 20] {
         wait_until("writes work", || !client.command(&["SET", "large", &"v".repeat(value_bytes)]).is_error());
         assert!(client.command(&["EVAL", SCRIPT, "1", "large"]).is_error());
-        check(&mut client, "EXISTS copy1 copy3000 => :1");
-        wait_until("the copies can be deleted", || !client.run("FLUSHALL").is_error());
-        client.run("BGREWRITEAOF");
-        wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+        check(&mut client, "EXISTS copy1 copy3000 => :0");
+        assert_flush_frees_space(&mut client);
     }
-    wait_until("writes work", || !client.run("SET other 1").is_error());
 }
 
 #[test]
@@ -599,10 +674,7 @@ fn a_large_write_without_a_change_keeps_no_disk_space() {
     // The script would fit into the space of the SET, but its checkpoint would not fit on the disk.
     disk.fill_up_to(30 << 20);
     assert!(client.command(&["EVAL", SCRIPT, "0"]).is_error());
-    wait_until("the keys can be deleted", || !client.run("FLUSHALL").is_error());
-    client.run("BGREWRITEAOF");
-    wait_until("the log is compacted", || client.info("persistence", "aof_rewrite_in_progress") == "0");
-    wait_until("writes work", || !client.run("SET other 1").is_error());
+    assert_flush_frees_space(&mut client);
 }
 
 #[test]

@@ -41,10 +41,7 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
         }
         log_bytes += locked.get(key).unwrap_or(&0);
     }
-    match cx.keyspace.pending_effects.take_rule_space(log_bytes) {
-        0 => Ok(()),
-        missing_bytes => reserve_log_space(cx, args, missing_bytes),
-    }
+    if log_bytes == 0 { Ok(()) } else { reserve_log_space(cx, args, log_bytes) }
 }
 
 /// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.

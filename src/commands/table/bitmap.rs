@@ -69,7 +69,7 @@ pub static ROWS: &[CommandSpec] = &[
             key("key", 0),
             block("get-block", &[string("encoding"), integer("offset")]).token("GET").optional().multiple_token(),
         ]),
-    row("bitop", -4, WRITE | DENYOOM | STORES_RESULT, BITMAP, bitmap::bitop)
+    row("bitop", -4, WRITE | DENYOOM, BITMAP, bitmap::bitop)
         .doc("2.6.0", "Combines strings bit by bit and stores the result.", "O(N)")
         .keys(&[key_at(2, OW | UPDATE), keys_from(3, 1, RO | ACCESS)])
         .args(&[

@@ -47,7 +47,7 @@ pub const RESTORE_COMPLEXITY: &str =
     "O(N) for a collection, N: its elements, O(N*log(N)) for a sorted set; O(1) for a short string";
 
 pub static ROWS: &[CommandSpec] = &[
-    row("copy", -3, WRITE | DENYOOM | COPIES_VALUE, KEYSPACE, generic::copy)
+    row("copy", -3, WRITE | DENYOOM, KEYSPACE, generic::copy)
         .doc("6.2.0", "Copies a value to another key.", "O(N) for a collection, N: its elements; O(1) for a string")
         .keys(&[key_at(1, RO | ACCESS), key_at(2, OW | UPDATE)])
         .args(&[
@@ -139,7 +139,7 @@ pub static ROWS: &[CommandSpec] = &[
             .optional(),
             key("keys", 1).display("key").token("KEYS").since("3.0.6").optional().multiple(),
         ]),
-    row("move", 3, WRITE | FAST | COPIES_VALUE, KEYSPACE, generic::move_key)
+    row("move", 3, WRITE | FAST, KEYSPACE, generic::move_key)
         .doc("1.0.0", "Moves a key to another database.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | UPDATE)])
         .args(&[key("key", 0), integer("db")]),
@@ -205,11 +205,11 @@ pub static ROWS: &[CommandSpec] = &[
     row("randomkey", 1, READONLY | TOUCHES_ARBITRARY_KEYS | SCANS_SLOTS, KEYSPACE, scan::randomkey)
         .doc("1.0.0", "Picks a key at random.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
-    row("rename", 3, WRITE | FOLLOWS_LINKS | COPIES_VALUE, KEYSPACE, generic::rename)
+    row("rename", 3, WRITE | FOLLOWS_LINKS, KEYSPACE, generic::rename)
         .doc("1.0.0", "Renames a key, replacing any that has the new name.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, OW | UPDATE)])
         .args(&[key("key", 0), key("newkey", 1)]),
-    row("renamenx", 3, WRITE | FAST | FOLLOWS_LINKS | COPIES_VALUE, KEYSPACE, generic::renamenx)
+    row("renamenx", 3, WRITE | FAST | FOLLOWS_LINKS, KEYSPACE, generic::renamenx)
         .doc("1.0.0", "Renames a key unless the new name is taken.", "O(1)")
         .history(&[("3.2.0", "Equal names are no error.")])
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, OW | INSERT)])
@@ -233,7 +233,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("count").token("COUNT").optional(),
             string("type").token("TYPE").since("6.0.0").optional(),
         ]),
-    row("sort", -2, WRITE | DENYOOM | STORES_RESULT, SET | SORTEDSET | LIST | DANGEROUS, sort::sort)
+    row("sort", -2, WRITE | DENYOOM, SET | SORTEDSET | LIST | DANGEROUS, sort::sort)
         .doc(
             "1.0.0",
             "Sorts a list, a set or a sorted set, and returns or stores the result.",

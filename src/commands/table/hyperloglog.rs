@@ -28,7 +28,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(2, RW | ACCESS)])
         .system()
         .args(&[string("subcommand"), key("key", 0)]),
-    row("pfmerge", -2, WRITE | DENYOOM | STORES_RESULT, hyperloglog::pfmerge)
+    row("pfmerge", -2, WRITE | DENYOOM, hyperloglog::pfmerge)
         .doc("2.8.9", "Merges HyperLogLogs into one.", "O(N), with N HyperLogLogs")
         .keys(&[key_at(1, RW | ACCESS | INSERT), keys_from(2, 1, RO | ACCESS)])
         .find_keys_with(find_pfmerge_keys)

@@ -24,8 +24,7 @@ const fn shrink(name: &'static str, arity: i16, categories: Categories, handler:
 }
 
 const fn merge(name: &'static str, arity: i16, categories: Categories, handler: Handler) -> CommandSpec {
-    let spec = write(name, arity, categories, handler).keys(MERGES);
-    CommandSpec { flags: spec.flags | STORES_RESULT, ..spec }
+    write(name, arity, categories, handler).keys(MERGES)
 }
 
 const KEY: ArgSpec = key("key", 0);

@@ -79,6 +79,16 @@ impl CommandKeyspace<'_> {
         (0..slot.db_index_end()).for_each(|index| std::mem::forget(slot.take_db(index)));
     }
 
+    /// Replaces the keys of a locked slot by `dbs`, and propagates nothing.
+    pub fn replace_slot(&mut self, id: SlotId, dbs: Vec<(DbIndex, Db)>) {
+        let (keyspace, slot) = (self.shared_keyspace, self.slots.slot_for_change(id));
+        drop(slot.take_all_dbs());
+        for (index, db) in dbs {
+            slot.put_db(index, db);
+            keyspace.update_earliest_expiry(slot.db_or_empty(index).earliest_expiry_ms());
+        }
+    }
+
     /// Visits about `limit` entries of a slot, starting at hash position `cursor`. Includes expired entries. Returns
     /// the next position, or `None` at the end of the slot. Locks the slot for this call if it is not locked yet.
     pub fn scan_slot(

@@ -3,9 +3,13 @@
 //! Most commands have one effect, which is propagated at once. Two kinds of effects are collected first: the effects of
 //! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::engine::catalog::Catalog;
 use crate::engine::propagation::effect::EffectCommand;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::replication::replication_stream::ReplicationCommands;
@@ -17,8 +21,6 @@ pub struct PendingEffects<'a> {
     propagator: Option<Propagator<'a>>,
     /// Log space that is reserved for the effects of this command or transaction, in bytes.
     reserved_bytes: usize,
-    /// The part of `reserved_bytes` that is left for the rules of time series in this transaction.
-    rule_bytes: usize,
     /// The error for a write that the log has refused. All later reservations return it.
     refusal: Option<JournalError>,
     /// True if a script has switched off replication with `redis.set_repl`.
@@ -33,19 +35,14 @@ struct CollectedEffects {
     /// The same changes, as commands for the replication stream. One of these commands can replace the effects of
     /// several slots.
     for_replicas: ReplicationCommands,
+    /// The catalog before the transaction, if the transaction has changed it.
+    old_catalog: Option<Arc<Catalog>>,
 }
 
 impl<'a> PendingEffects<'a> {
     #[inline(always)]
     pub(super) fn new(propagator: Option<Propagator<'a>>) -> PendingEffects<'a> {
-        PendingEffects {
-            propagator,
-            reserved_bytes: 0,
-            rule_bytes: 0,
-            refusal: None,
-            skips_replicas: false,
-            collected: None,
-        }
+        PendingEffects { propagator, reserved_bytes: 0, refusal: None, skips_replicas: false, collected: None }
     }
 
     pub fn propagator(&self) -> Option<Propagator<'a>> {
@@ -95,13 +92,39 @@ impl<'a> PendingEffects<'a> {
         self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt))
     }
 
+    // ---- undo ---------------------------------------------------------------------------------------------------
+
+    /// Must be called before a transaction or script changes the catalog. Only the first call has an effect.
+    pub fn keep_old_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.collected.get_or_insert_default().old_catalog.get_or_insert(catalog);
+    }
+
+    /// Returns the catalog before the transaction, if the transaction has changed it.
+    pub fn old_catalog(&self) -> Option<Arc<Catalog>> {
+        self.collected.as_ref()?.old_catalog.clone()
+    }
+
+    /// Returns the changed slots, each with its sequence number before the first pending effect.
+    pub fn old_sequences(&self) -> BTreeMap<SlotId, u64> {
+        let mut sequences = BTreeMap::new();
+        for record in self.collected.iter().flat_map(|collected| collected.for_log.records()) {
+            sequences.entry(record.header.slot.expect("each change has a slot")).or_insert(record.header.sequence - 1);
+        }
+        sequences
+    }
+
+    /// Drops the pending effects. The caller must undo their changes in memory.
+    pub fn discard(&mut self) {
+        (self.collected, self.reserved_bytes) = (None, 0);
+    }
+
     // ---- log space ----------------------------------------------------------------------------------------------
 
     /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change
     /// nothing if the call fails.
     ///
     /// After its first change, a transaction or script may use preallocated space even on a full disk, so that it can
-    /// finish. After a failure, all its later writes fail too, because they can depend on the refused one.
+    /// finish. After a failure, all its later writes fail too, and `execution/undo.rs` undoes the earlier ones.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
         self.try_reserve(bytes).inspect_err(|refusal| self.refusal = Some(*refusal))
     }
@@ -127,33 +150,16 @@ impl<'a> PendingEffects<'a> {
         self.refusal
     }
 
-    /// Returns true if the disk has `bytes` of additional log space now. Reserves nothing.
-    pub fn has_log_space(&self, bytes: usize) -> bool {
-        self.propagator.is_none_or(|propagator| propagator.has_space(self.reserved_bytes + bytes))
-    }
-
-    /// Reserves log space for the rules that the samples of a transaction will run.
-    pub fn reserve_for_rules(&mut self, bytes: usize) -> Result<(), JournalError> {
-        self.reserve_log_space(bytes).map(|()| self.rule_bytes += bytes)
-    }
-
-    /// Uses up to `bytes` of the log space that is reserved for rules. Returns how many bytes are still missing.
-    pub fn take_rule_space(&mut self, bytes: usize) -> usize {
-        let taken = bytes.min(self.rule_bytes);
-        self.rule_bytes -= taken;
-        bytes - taken
-    }
-
     /// Reduces the reserved log space to the size of the pending effects. Each command reserves more than it needs, so
     /// a long script would otherwise accumulate unused space.
     pub fn release_unused_reserve(&mut self) {
-        (self.reserved_bytes, self.rule_bytes) = (self.log_bytes(), 0);
+        self.reserved_bytes = self.log_bytes();
     }
 
-    /// Releases the log space that the finished commands of a transaction have reserved but not used. Keeps the space
-    /// for rules, and the `request_log_bytes` that EXEC has reserved for the queued requests.
+    /// Releases the log space that the finished commands of a transaction have reserved but not used. Keeps the
+    /// `request_log_bytes` that EXEC has reserved for the queued requests.
     pub fn release_unused_additions(&mut self, request_log_bytes: usize) {
-        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + self.rule_bytes + request_log_bytes);
+        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + request_log_bytes);
     }
 
     fn log_bytes(&self) -> usize {
@@ -162,7 +168,7 @@ impl<'a> PendingEffects<'a> {
 
     /// Sets the log space that was reserved for all commands of a transaction. Called before the first of them runs.
     pub fn set_reserved_bytes(&mut self, bytes: usize) {
-        (self.reserved_bytes, self.rule_bytes) = (bytes, 0);
+        self.reserved_bytes = bytes;
     }
 
     /// Returns true if the log has `bytes` of space to record the removal of expired keys. Write commands have already
@@ -173,7 +179,7 @@ impl<'a> PendingEffects<'a> {
 
     /// Prepares for a command of another client, which reserves its log space itself.
     pub(super) fn switch_client(&mut self) {
-        (self.reserved_bytes, self.rule_bytes, self.refusal) = (0, 0, None);
+        (self.reserved_bytes, self.refusal) = (0, None);
         if let Some(propagator) = &mut self.propagator {
             propagator.may_write = true;
         }

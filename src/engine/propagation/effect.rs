@@ -51,10 +51,6 @@ pub trait EffectSink: Send + Sync {
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
     /// Frees the reserved space that the effects have not used. A log without files does nothing.
     fn end_reservation(&self, _lane: usize) {}
-    /// Returns true if the disk has space for effects of this size now. A log without files always returns true.
-    fn has_space(&self, _lane: usize, _bytes: usize) -> bool {
-        true
-    }
     /// Overwrites the start of a small file in the directory of the log. The new content must survive if the process is
     /// killed. If the write fails, returns false, and the log continues. Logs without files do nothing.
     fn write_file(&self, _name: &str, _bytes: &[u8]) -> bool {
@@ -203,10 +199,6 @@ impl EffectSink for Journal {
 
     fn end_reservation(&self, lane: usize) {
         Journal::end_reservation(self, lane);
-    }
-
-    fn has_space(&self, lane: usize, bytes: usize) -> bool {
-        Journal::has_space(self, lane, bytes)
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> bool {

@@ -11,13 +11,14 @@
 //! A change of the role of this server also changes the source of the replication stream. The command that changes the
 //! role (REPLICAOF, for example) holds the global lock exclusively itself.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::effect::EffectSink;
+use super::logged_slots::LoggedSlots;
 use crate::base::key_slot::SlotId;
 use crate::engine::catalog::Catalog;
 use crate::engine::replication::replication_stream::{ReplicationCursor, ReplicationStream};
@@ -34,6 +35,8 @@ pub struct Feeds {
     log: Mutex<Option<Arc<dyn EffectSink>>>,
     log_generation: AtomicU64,
     log_change: Notify,
+    /// Set after the data set is loaded.
+    pub logged_slots: OnceLock<Weak<dyn LoggedSlots>>,
     /// The commands that replicas receive. Off until the first replica connects.
     pub replication_stream: Arc<ReplicationStream>,
 }
@@ -46,6 +49,7 @@ impl Feeds {
             log: Mutex::default(),
             log_generation: AtomicU64::new(0),
             log_change: Notify::new(),
+            logged_slots: OnceLock::new(),
             replication_stream,
         }
     }
@@ -191,11 +195,6 @@ impl<'a> Propagator<'a> {
     /// Reserves space in the log for effects of this size. Replaces the earlier reservation of the lane.
     pub fn reserve(&self, bytes: usize) -> Result<(), JournalError> {
         self.sink.map_or(Ok(()), |sink| sink.reserve(self.lane, bytes))
-    }
-
-    /// See [`EffectSink::has_space`].
-    pub fn has_space(&self, bytes: usize) -> bool {
-        self.sink.is_none_or(|sink| sink.has_space(self.lane, bytes))
     }
 
     /// Like [`Propagator::reserve`], for a transaction or script that has changed keys already.

@@ -17,6 +17,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects;
 use crate::execution::replication::copy_check;
 use crate::execution::shared_replies::share_script_reply;
+use crate::execution::undo::undo_if_refused;
 use crate::resp::ReplyError;
 
 pub fn script_engine<'e>(cx: &Cx<'e>) -> Result<&'e dyn ScriptEngine, ReplyError> {
@@ -105,6 +106,13 @@ pub fn run_script(
     cx.keyspace.effect = Effect::default();
     cx.keyspace.changes = changes_before;
     cx.keyspace.pending_effects.skips_replicas = false;
+    // The script may have caught the error of the refused write.
+    if !in_exec
+        && let Some(refusal) = undo_if_refused(cx)
+        && matches!(result, ScriptResult::Replied { .. })
+    {
+        return Err(effects::log_stopped_error(cx, refusal));
+    }
     if !in_exec && !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
         copy_check::before_propagation(cx);

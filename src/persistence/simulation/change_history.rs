@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
@@ -182,17 +183,20 @@ impl ReplayOracle {
     }
 }
 
-/// Records all changes, and passes them to the journal.
+/// Records all changes, and passes them to the journal. Refuses some writes in the middle of their transaction.
 pub struct RecordingSink {
     journal: Arc<Journal>,
     history: Arc<Mutex<ChangeHistory>>,
     /// For each lane: the last sequence number of each slot changed since the last call of `take_changed`.
     changed: Vec<Mutex<SlotPositions>>,
+    /// Number of reservations by transactions that had already changed keys.
+    late_reservations: AtomicU64,
 }
 
 impl RecordingSink {
     pub fn new(journal: Arc<Journal>, history: Arc<Mutex<ChangeHistory>>, lanes: usize) -> RecordingSink {
-        RecordingSink { journal, history, changed: (0..lanes).map(|_| Mutex::default()).collect() }
+        let changed = (0..lanes).map(|_| Mutex::default()).collect();
+        RecordingSink { journal, history, changed, late_reservations: AtomicU64::new(0) }
     }
 
     /// Returns the last change of each slot that this lane has changed since the last call.
@@ -276,11 +280,11 @@ impl EffectSink for RecordingSink {
         self.journal.end_reservation(lane);
     }
 
-    fn has_space(&self, lane: usize, bytes: usize) -> bool {
-        self.journal.has_space(lane, bytes)
-    }
-
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
+        // A simulated disk rarely becomes full at just this moment.
+        if self.late_reservations.fetch_add(1, Ordering::Relaxed) % 3 == 1 {
+            return Err(JournalError::Full);
+        }
         self.journal.reserve_for_rest(lane, bytes)
     }
 }

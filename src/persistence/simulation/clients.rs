@@ -66,6 +66,9 @@ impl WorkerClients {
         }
         let lane = self.executor.worker.index;
         let changed = server.recorder.take_changed(lane);
+        if lines[0] == [b"MULTI"] && memchr::memmem::find(&replies, b"MISCONF").is_some() && !server.has_failed() {
+            assert_eq!(changed, SlotPositions::new(), "a refused write has split a transaction");
+        }
         let ticketed = (!changed.is_empty()).then(|| (server.recorder.ticket(), changed));
         (replies, ticketed)
     }

@@ -15,6 +15,8 @@
 //!   the recorded changes.
 //! - Only damage makes the server refuse a slot or fail to start.
 //!
+//! While a server runs, a transaction with a refused write must change nothing.
+//!
 //! `seeds.rs` has the variables that select seeds. A seed determines all random choices, but not the timing of threads.
 //! So it can take several runs to repeat a failure.
 //!

@@ -108,12 +108,13 @@ impl SimulatedServer {
         let storage = Arc::new(disk.clone());
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };
         let options = options(rng);
-        let log = LogStore::open(&locked, &engine, &options)?;
+        let log = Arc::new(LogStore::open(&locked, &engine, &options)?);
+        engine.feeds.logged_slots.get_or_init(|| Arc::downgrade(&log) as _);
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));
         engine.change_feeds(|feeds| feeds.set_log(Some(recorder.clone())));
         engine.persistence.end_loading();
         open_indexes(&engine);
-        Ok(SimulatedServer { engine, log: Arc::new(log), recorder })
+        Ok(SimulatedServer { engine, log, recorder })
     }
 
     /// Returns true if a disk error has made the log fail. A failed log accepts no changes until a restart.
