@@ -154,6 +154,8 @@ pub struct Handshake {
     rewind_plan: Option<Box<RewindPlan>>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
+    /// True if the primary has named its dialect.
+    is_primary_cairn: bool,
     json_dialect: Option<Dialect>,
     write_defaults: Result<Vec<Vec<u8>>, String>,
 }
@@ -178,6 +180,7 @@ impl Handshake {
                 primary_history: None,
                 rewind_plan: None,
                 is_primary_identified,
+                is_primary_cairn: false,
                 json_dialect: None,
                 write_defaults: Ok(Vec::new()),
             },
@@ -202,14 +205,17 @@ impl Handshake {
         self.write_defaults.as_deref()
     }
 
-    /// Returns true if the stream keeps its replication id after `sync`. Then its writes still come from the same server.
-    pub fn keeps_replication_id(&self, sync: &HandshakeAction) -> bool {
-        match sync {
-            HandshakeAction::PartialSync { replication_id: None } => true,
-            HandshakeAction::PartialSync { replication_id: Some(id) }
-            | HandshakeAction::FullSync { replication_id: id, .. } => *id == self.info.history.end.id,
-            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) | HandshakeAction::Rewind { .. } => false,
-        }
+    /// Returns true if the primary is a Redis whose write defaults this replica may know from an earlier handshake. Its
+    /// replication id must be in the history of this replica, because a restart or a promotion changes the id.
+    pub fn is_known_redis(&self, sync: &HandshakeAction) -> bool {
+        let id = match sync {
+            HandshakeAction::PartialSync { replication_id } => replication_id.as_ref(),
+            HandshakeAction::FullSync { replication_id, .. } | HandshakeAction::Rewind { replication_id, .. } => {
+                Some(replication_id)
+            }
+            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => return false,
+        };
+        !self.is_primary_cairn && id.is_none_or(|id| self.info.history.end_of(id).is_some())
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
@@ -250,6 +256,7 @@ impl Handshake {
             HandshakeStep::Capabilities => {
                 let name = line.strip_prefix(b"+OK ");
                 self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
+                self.is_primary_cairn = self.json_dialect.is_some();
                 // After a promotion, the stream of a Cairn still has the writes of its old primary.
                 if matches!(self.json_dialect, Some(Dialect::Cairn | Dialect::Redis8)) {
                     return Ok(self.ask_for_write_defaults(&["REPLCONF", WRITE_DEFAULTS_OPTION, "?"]));

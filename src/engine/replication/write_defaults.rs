@@ -61,7 +61,8 @@ impl Engine {
             // The new writes need no values, but the backlog of this server can still need the known ones.
             (Ok([]), Dialect::Cairn) if !is_full_sync => return false,
             (Ok([]), _) => None,
-            (Err(reply), _) if old.is_some() && handshake.keeps_replication_id(sync) => {
+            // Only the first replica of a chain decides this. So the others always have the same values as the first.
+            (Err(reply), _) if old.is_some() && handshake.is_known_redis(sync) => {
                 tracing::warn!(
                     "This replica keeps the last known bf-*, cf-* and ts-* directives of its primary, because the \
                      primary has refused to send them again: {reply}"

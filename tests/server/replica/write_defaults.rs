@@ -144,24 +144,30 @@ fn a_chain_keeps_the_known_directives_while_the_same_primary_refuses_config_get(
     let chained = Server::start_with(OPTIONS);
     check(&mut chained.client(), "SAVE");
     let snapshot = fs::read(chained.path("dump.rdb")).expect("read the snapshot");
-    let mut replica = Server::start_on(&directory, &options);
-    // A full sync with the values, a full sync without them, and a partial sync after a restart.
-    let syncs = [("ts-duplicate-policy sum", Some(&snapshot[..])), ("", Some(&snapshot[..])), ("", None)];
-    for (number, (directives, snapshot)) in syncs.into_iter().enumerate() {
+    let write_and_check = |replica: &Server, directives: &str, snapshot: Option<&[u8]>, key: &str, capacity: u32| {
         let mut stream = accept_as_redis_8(&listener, directives, snapshot);
         wait_for_link(&mut replica.client());
         chained.client().run(&format!("REPLICAOF 127.0.0.1 {}", replica.port()));
-        let writes = [format!("TS.ADD {number} 1 2"), format!("TS.ADD {number} 1 3"), format!("SET done{number} 1")];
-        stream.write_all(writes.map(|line| encode(&line)).concat().as_bytes()).expect("send the stream");
-        for server in [&replica, &chained] {
-            server.client().wait_for(&format!("EXISTS done{number}"), &Reply::Integer(1));
-            check(&mut server.client(), &format!("TS.GET {number} => [:1 +5]"));
+        wait_for_link(&mut chained.client());
+        stream.write_all(encode(&format!("BF.ADD {key} a")).as_bytes()).expect("send the stream");
+        for server in [replica, &chained] {
+            server.client().wait_for(&format!("EXISTS {key}"), &Reply::Integer(1));
+            check(&mut server.client(), &format!("BF.INFO {key} CAPACITY => [:{capacity}]"));
         }
-        assert_eq!(replica.log().contains("keeps the last known"), directives.is_empty());
-        if number == 1 {
-            replica = replica.kill_and_restart(&directory, &options);
-        }
-    }
+        stream
+    };
+    let replica = Server::start_on(&directory, &options);
+    write_and_check(&replica, "bf-initial-size 9", Some(&snapshot), "first", 9);
+    // The later streams stay open. Otherwise the replica would connect again too early.
+    let _stream = write_and_check(&replica, "", Some(&snapshot), "after-full-sync", 9);
+    assert!(replica.log().contains("keeps the last known"));
+    let replica = replica.kill_and_restart(&directory, &options);
+    let _stream = write_and_check(&replica, "", None, "after-restart", 9);
+    check(&mut replica.client(), &format!("REPLICAOF NO ONE\nREPLICAOF 127.0.0.1 {port}"));
+    let _stream = write_and_check(&replica, "", Some(&snapshot), "after-promotion", 9);
+    // The first replica is new, so it knows no values. The second one must agree with it.
+    drop(replica);
+    write_and_check(&Server::start_with(&options), "", Some(&snapshot), "after-replacement", 100);
 }
 
 #[test]
