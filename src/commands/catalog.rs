@@ -3,8 +3,9 @@
 use cairn_search::{Definitions, Dictionary, Item};
 
 use crate::base::{clock, random};
-use crate::engine::catalog::CatalogStore;
+use crate::engine::catalog::{CatalogStore, file};
 use crate::execution::{CommandResult, Cx};
+use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
 use crate::types::features::Feature;
@@ -15,13 +16,16 @@ pub(super) fn change_catalog<R>(
     work: impl FnOnce(&CatalogStore) -> Result<R, String>,
 ) -> Result<R, ReplyError> {
     let engine = &cx.worker.engine;
-    if cx.in_exec {
-        cx.keyspace.pending_effects.keep_old_catalog(engine.catalog.current());
-    }
+    let pending = &mut cx.keyspace.pending_effects;
     // The file of the catalog changes before the replication stream does.
-    let was_in_doubt = cx.keyspace.pending_effects.set_position_in_doubt(true);
-    let result = work(&engine.catalog).map_err(|error| {
-        cx.keyspace.pending_effects.set_position_in_doubt(was_in_doubt);
+    let was_in_doubt = pending.set_position_in_doubt(true);
+    let may_be_undone = cx.in_exec && !cx.session.must_obey();
+    let kept = if may_be_undone { pending.keep_old_catalog(&engine.catalog, was_in_doubt) } else { Ok(()) };
+    let result = kept.and_then(|()| work(&engine.catalog)).map_err(|error| {
+        pending.set_position_in_doubt(was_in_doubt);
+        if may_be_undone && file::is_write_error(&error) {
+            pending.refuse(JournalError::Catalog);
+        }
         ReplyError::Bytes(error.into_bytes())
     })?;
     engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());

@@ -40,8 +40,8 @@ pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Admission reserves at most this much log space. A large write reserves more only when it runs, because it can
-/// first be delayed, queued or redirected.
+/// Maximum log space that admission reserves, in bytes. A larger write reserves the rest when it runs, because it may be
+/// delayed, queued or redirected first.
 const EARLY_LOG_BYTES_MAX: usize = 512 << 10;
 
 /// The source of a command that is not a new request of a client.

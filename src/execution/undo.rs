@@ -1,24 +1,22 @@
 //! Undoes a transaction or script after the log has refused one of its writes.
 //!
-//! The size of some writes is known only when they run, so a full disk can refuse a write after earlier ones. Their
-//! effects are still pending, and their slots are still locked. So the log has the state before the transaction, and
-//! no other client has read a newer one. The changed slots are loaded from the log again, and the effects are dropped.
+//! The size of some writes is known only when they run, so a full disk can refuse a write after earlier ones. The
+//! effects of the earlier writes are still pending, and their slots are still locked. So the log still has the old state,
+//! and no other client has seen the changes. The undo loads the changed slots from the log, and drops the effects.
 //!
-//! Published messages and keyspace events have already been sent.
+//! Only the slots and the catalog are restored. For example, keyspace events have already been sent.
 
 use std::collections::BTreeMap;
 
 use super::context::Cx;
+use super::spec::RUNS_SCRIPT;
 use crate::base::key_slot::SlotId;
-use crate::engine::catalog::Catalog;
-use crate::engine::propagation::logged_slots::UndoError;
+use crate::engine::propagation::undo_source::UndoError;
 use crate::log::journal_health::JournalError;
-
-const REFUSAL_REASON: &str = "its log could not be loaded to undo a transaction";
 
 /// Undoes the running transaction or script if the log has refused one of its writes. Then returns the refusal.
 ///
-/// Returns `None` if nothing was undone. The stream of a primary is never undone: `copy_check` handles its failures.
+/// Returns `None` if nothing was undone. Commands from a primary are never undone: `copy_check` handles their failures.
 #[inline]
 pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
     cx.keyspace.pending_effects.refusal().filter(|refusal| try_undo(cx, *refusal))
@@ -27,12 +25,13 @@ pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
 #[cold]
 fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let pending = &cx.keyspace.pending_effects;
-    let (sequences, old_catalog) = (pending.old_sequences(), pending.old_catalog());
-    let is_unchanged = sequences.is_empty() && old_catalog.is_none();
-    if is_unchanged || refusal == JournalError::Failed || cx.session.must_obey() {
+    let sequences = pending.old_sequences();
+    // A script may handle the refusal of its first write itself, as in Redis.
+    let is_first_of_script = sequences.is_empty() && pending.old_catalog().is_none() && cx.command.has(RUNS_SCRIPT);
+    if is_first_of_script || refusal == JournalError::Failed || cx.session.must_obey() {
         return false;
     }
-    let outcome = undo(cx, sequences, old_catalog.as_deref());
+    let outcome = undo(cx, sequences);
     match &outcome {
         Ok(()) => tracing::warn!("A transaction or script was undone, because {refusal}."),
         Err(error) => tracing::error!("A transaction or script is incomplete, and cannot be undone: {error}"),
@@ -40,29 +39,30 @@ fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     outcome.is_ok()
 }
 
-/// After an error, nothing has changed.
-fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>, old_catalog: Option<&Catalog>) -> Result<(), UndoError> {
+/// Restores the slots and the catalog. If this returns an error, the changes of the transaction stay.
+fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoError> {
     let engine = cx.engine();
-    let log = engine.feeds.logged_slots.get().and_then(|log| log.upgrade()).ok_or(UndoError::IncompleteLog)?;
-    let loaded = log.load_slots(&sequences)?;
-    if let Some(old) = old_catalog {
-        let restore = |catalog: &mut Catalog| {
-            catalog.clone_from(old);
-            Ok(())
-        };
-        engine.catalog.update(restore).map_err(UndoError::System)?;
-        engine.feeds.replication_stream.store_catalog(|| old.digest());
+    let log = engine.feeds.undo_source.get().and_then(|log| log.upgrade()).ok_or(UndoError::IncompleteLog)?;
+    let loaded = log.reload_slots(&sequences)?;
+    let restored = cx.keyspace.pending_effects.old_catalog().map(|old| engine.catalog.restore(old));
+    let has_restored_catalog = restored.transpose().map_err(UndoError::System)?.is_some();
+    if has_restored_catalog {
+        engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     }
     cx.keyspace.pending_effects.discard();
+    // Blocked clients go on waiting.
+    cx.keyspace.notifications.take_ready_keys();
     for (id, sequence) in sequences {
-        let keys = loaded.recv().unwrap_or_else(|_| {
-            engine.slots.refuse(id, cx.keyspace.slots.slot(id), REFUSAL_REASON.to_owned());
+        let dbs = loaded.recv().unwrap_or_else(|_| Err("an internal error has interrupted an undo".into()));
+        let dbs = dbs.unwrap_or_else(|reason| {
+            tracing::error!("Slot {} is refused: {reason}", id.number());
+            engine.slots.refuse(id, cx.keyspace.slots.slot(id), reason);
             Vec::new()
         });
-        cx.keyspace.replace_slot(id, keys);
+        cx.keyspace.replace_slot(id, dbs);
         cx.keyspace.slots.slot(id).set_sequence(sequence);
     }
-    if old_catalog.is_some() {
+    if has_restored_catalog {
         engine.indexes.follow_catalog();
     }
     Ok(())

@@ -20,7 +20,6 @@ mod load_progress;
 pub mod log_directory;
 pub mod log_snapshot;
 pub mod log_store;
-mod logged_slots;
 mod module_commands;
 pub mod offline_log;
 pub mod pacer;
@@ -34,6 +33,7 @@ pub mod slot_loader;
 mod slot_log_totals;
 pub mod snapshot;
 mod snapshot_threads;
+mod undo_loader;
 mod write_activity;
 
 pub use log_store::{LogOptions, LogStore};

@@ -14,7 +14,7 @@ mod idle;
 mod replace_data_set;
 mod replication;
 mod save;
-mod undo;
+mod undo_source;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -192,7 +192,7 @@ impl PersistenceService {
         service.update_log_status(log.as_deref());
         engine.open_indexes();
         let service = Arc::new(service);
-        engine.feeds.logged_slots.get_or_init(|| Arc::downgrade(&service) as _);
+        engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&service) as _);
         engine.persistence.end_loading();
         Ok(service)
     }

@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 
 use super::slot_history;
 use crate::base::key_slot::SlotId;
+use crate::config::LiveConfig;
 use crate::engine::Engine;
+use crate::execution::registry;
 use crate::execution::replay::{ReplayError, Replayer};
 use crate::log::record::record_bytes;
 use crate::log::slot_index::SlotIndex;
@@ -25,6 +27,12 @@ use crate::store::entry_table::CURSOR_END;
 const SLOTS_PER_BATCH: usize = 16;
 /// Number of refused slots that are logged one by one. If a file is missing, there can be thousands.
 const LOGGED_REFUSALS: usize = 10;
+
+/// Returns an empty engine without workers, whose databases can move into the keyspace of `server`.
+pub(super) fn scratch_engine(server: &Engine) -> Arc<Engine> {
+    let config = LiveConfig::new((*server.config.load()).clone(), None);
+    Arc::new(Engine::new(config, 1, registry::count(), server.keyspace.hasher().clone()))
+}
 
 /// Loads all slots with `threads` threads. Refuses a slot if `refused` returns a reason. If the log has records, the
 /// keyspace must be empty, and nobody else may use it. Fails if the configuration does not fit the data, for example if

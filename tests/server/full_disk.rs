@@ -575,7 +575,9 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         client.run("MULTI");
         lines.iter().for_each(|line| _ = client.run(line));
         let reply = client.run("EXEC");
-        assert!(reply.is_error() || reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
+        // Only the refusal of the first write of a script does not abort the transaction.
+        let is_script = lines[0].starts_with("EVAL");
+        assert!(reply.is_error() || is_script && reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
         check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");
     }
     // A small intersection and a copy within a slot need no space.
@@ -633,11 +635,55 @@ fn a_transaction_or_script_that_outgrows_the_disk_is_undone() {
     wait_until("writes work", || !client.run("TS.ADD raw 30 1").is_error());
     check(&mut client, "TS.RANGE sum - + => [[:0 +1]]\nWAIT 1 19000 => :1");
     let digest = client.run("DEBUG DIGEST");
+    // An undone change of the catalog does not cost the position in the replication stream.
+    check(&mut client, &format!("MULTI\n{catalog}\n{grow}"));
+    assert!(client.run("EXEC").error().starts_with("EXECABORT"));
     let server = server.kill_and_restart(&messages, &options);
+    check(&mut replica.client(), &format!("REPLICAOF 127.0.0.1 {}", server.port()));
+    wait_for_link(&mut replica.client());
+    assert_eq!(server.client().info("stats", "sync_full"), "0");
     for server in [&server, &replica] {
         assert_eq!(server.client().run("DEBUG DIGEST"), digest);
         check(&mut server.client(), STATE);
     }
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn an_undo_evicts_no_keys_and_wakes_no_readers() {
+    const OVERWRITE: &str = "for i = 1, 30 do redis.call('set', 'big', string.rep('v', 1e6)) end";
+    let Some(disk) = small_disk("an_undo_evicts_no_keys", 512 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8"), "--io-threads", "2"]);
+    let (mut client, mut reader) = (server.client(), server.client());
+    check(&mut client, "DEBUG POPULATE 500000 {tag} 100\nDEBUG POPULATE 1000 other");
+    compact_log(&mut client);
+    // The memory has room for the script, but not for a second copy of the slot.
+    let limit = client.info("memory", "used_memory").parse::<u64>().expect("a number") + (40 << 20);
+    check(&mut client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
+    disk.fill_up_to(100 << 20);
+    reader.send_line("XREAD BLOCK 0 STREAMS stream $");
+    wait_until("the reader is blocked", || client.info("clients", "blocked_clients") == "1");
+    check(&mut client, &format!("MULTI\nINCR {{tag}}count\nXADD stream 1 a b\nEVAL \"{OVERWRITE}\" 0"));
+    assert!(client.run("EXEC").error().starts_with("EXECABORT"));
+    check(&mut client, "DBSIZE => :501000");
+    assert_eq!(client.info("clients", "blocked_clients"), "1");
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_transaction_is_undone_if_the_catalog_does_not_fit() {
+    let Some(disk) = small_disk("a_transaction_is_undone_if_the_catalog", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    check(&mut client, "INCR count\nFT.CREATE index SCHEMA tag TAG");
+    wait_until("the journal has its space", || path.join("cairn-log/spare-0000000000000000").exists());
+    disk.fill_up_to(0);
+    check(&mut client, "MULTI\nINCR count\nFT.DROPINDEX index\nINCR count");
+    let error = client.run("EXEC").error();
+    assert!(error.starts_with("EXECABORT") && error.contains("the file of functions and indexes"), "{error}");
+    check(&mut client, "GET count => \"1\"\nFT._LIST => [_]");
 }
 
 #[test]

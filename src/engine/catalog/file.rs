@@ -26,6 +26,8 @@ use crate::log::storage::{Storage, StorageFile};
 use crate::rdb::libraries;
 
 pub const FILE_NAME: &str = "functions";
+/// The catalog before a running transaction.
+const UNDO_FILE_NAME: &str = "functions.undo";
 /// First byte of a payload that is not finished.
 const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
@@ -40,9 +42,24 @@ pub struct CatalogFile {
     rewrite_at: u64,
 }
 
+/// A copy of the catalog file. Dropping it removes the copy.
+pub(super) struct UndoFile {
+    storage: Arc<dyn Storage>,
+    file: Arc<dyn StorageFile>,
+}
+
+impl Drop for UndoFile {
+    fn drop(&mut self) {
+        // After an undo, the file has another name.
+        let _ = self.storage.remove(UNDO_FILE_NAME);
+    }
+}
+
 impl CatalogFile {
     /// Stores the catalog in the directory of a log. Writes nothing if the file already has this catalog.
     pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> Result<CatalogFile, String> {
+        // Only a crash leaves this file behind.
+        let _ = storage.remove(UNDO_FILE_NAME);
         // On a full disk the server must still start. So the file is only written if its content changes.
         if let Ok(bytes) = read_file(&**storage, FILE_NAME)
             && let Ok((codes, end)) = decode(&bytes)
@@ -65,6 +82,23 @@ impl CatalogFile {
     /// Replaces all items.
     pub fn replace(&mut self, set: &Catalog) -> Result<(), String> {
         self.rewrite(set.items())
+    }
+
+    /// Writes a copy of the catalog, so that [`CatalogFile::restore`] needs no disk space. Does not sync it.
+    pub(super) fn write_undo_file(&self, set: &Catalog) -> Result<UndoFile, String> {
+        let file = self.storage.create(UNDO_FILE_NAME).map_err(failed)?;
+        let undo_file = UndoFile { storage: self.storage.clone(), file };
+        undo_file.file.write_at(&libraries::encode(set.items(), false), 0).map_err(failed)?;
+        Ok(undo_file)
+    }
+
+    /// Replaces the file by the copy.
+    pub(super) fn restore(&mut self, copy: &UndoFile) -> Result<(), String> {
+        self.rewrite_at = 0;
+        let end = copy.file.len().map_err(failed)?;
+        publish(&*self.storage, &*copy.file, UNDO_FILE_NAME, FILE_NAME).map_err(failed)?;
+        *self = CatalogFile::open(&self.storage, end)?;
+        Ok(())
     }
 
     fn rewrite<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
@@ -103,6 +137,11 @@ fn failed(error: io::Error) -> String {
     format!("MISCONF Errors writing to the file of functions and indexes: {error}")
 }
 
+/// Returns true if a change of the catalog has failed because of its file.
+pub fn is_write_error(error: &str) -> bool {
+    error.starts_with("MISCONF ")
+}
+
 /// Writes a new file with these items and waits until it is on the disk. Returns its size.
 pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> Result<u64, String> {
     // The payload is not compressed, because compression takes much longer than writing.
@@ -114,8 +153,13 @@ pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8])
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
     file.write_at(bytes, 0)?;
+    publish(&**storage, &*file, &new_name, name)
+}
+
+/// Gives a written file its final name, and waits until both are on the disk.
+fn publish(storage: &dyn Storage, file: &dyn StorageFile, temporary_name: &str, name: &str) -> io::Result<()> {
     file.sync()?;
-    storage.rename(&new_name, name)?;
+    storage.rename(temporary_name, name)?;
     storage.sync_directory()
 }
 

@@ -9,13 +9,13 @@ pub mod file;
 pub mod removed;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::file::CatalogFile;
+use self::file::{CatalogFile, UndoFile};
 use super::script::{Function, Library};
 use crate::log::storage::Storage;
 
@@ -90,16 +90,47 @@ fn lowercase(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
+/// The catalog before a running transaction. While this exists, [`CatalogStore::committed`] returns that catalog.
+pub struct OldCatalog {
+    catalog: Arc<Catalog>,
+    file: Option<UndoFile>,
+}
+
 #[derive(Default)]
 pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
     file: Mutex<Option<CatalogFile>>,
+    /// The content of the last [`OldCatalog`].
+    before_transaction: Mutex<Weak<Catalog>>,
 }
 
 impl CatalogStore {
     pub fn current(&self) -> Arc<Catalog> {
         self.current.read().clone()
+    }
+
+    /// Keeps a copy of the catalog for [`CatalogStore::restore`]. Fails if the disk has no space for the copy.
+    pub fn keep_for_undo(&self) -> Result<OldCatalog, String> {
+        let catalog = Arc::new((*self.current()).clone());
+        let file = self.file.lock().as_ref().map(|file| file.write_undo_file(&catalog)).transpose()?;
+        *self.before_transaction.lock() = Arc::downgrade(&catalog);
+        Ok(OldCatalog { catalog, file })
+    }
+
+    /// Returns the catalog without the changes of a running transaction. Other shards must not get these changes,
+    /// because the transaction can still be undone.
+    pub fn committed(&self) -> Catalog {
+        let before = self.before_transaction.lock();
+        (*before.upgrade().unwrap_or_else(|| self.current())).clone()
+    }
+
+    /// Undoes the changes of a transaction. After an error, they stay.
+    pub fn restore(&self, old: &OldCatalog) -> Result<(), String> {
+        let mut file = self.file.lock();
+        file.as_mut().zip(old.file.as_ref()).map_or(Ok(()), |(file, copy)| file.restore(copy))?;
+        *self.current.write() = Arc::new((*old.catalog).clone());
+        Ok(())
     }
 
     /// Returns the catalog for a restore to the Unix time `moment_ms`.
@@ -165,5 +196,45 @@ impl CatalogStore {
         let mut file = self.file.lock();
         *file = storage.map(|storage| CatalogFile::create(storage, &self.current())).transpose()?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_search::{Dictionary, Item};
+
+    use super::*;
+    use crate::log::simulated_disk::SimulatedDisk;
+
+    /// Returns a store with a file and one dictionary, its disk, and its state before the dictionary.
+    fn changed_store() -> (CatalogStore, SimulatedDisk, OldCatalog) {
+        let (store, disk) = (CatalogStore::default(), SimulatedDisk::new(1, 1 << 20));
+        store.set_storage(Some(&(Arc::new(disk.clone()) as _))).unwrap();
+        let old = store.keep_for_undo().unwrap();
+        let item = Item::Dictionary(Dictionary { name: b"name".into(), words: [b"word".into()].into() });
+        let add = |catalog: &mut Catalog| {
+            catalog.indexes.apply([(item.name(), Some(item))]);
+            Ok(())
+        };
+        store.update(add).unwrap();
+        (store, disk, old)
+    }
+
+    #[test]
+    fn a_change_is_committed_when_it_can_no_longer_be_undone() {
+        let (store, disk, old) = changed_store();
+        assert_eq!((store.current().items().count(), store.committed().items().count()), (1, 0));
+        drop(old);
+        assert_eq!(store.committed().items().count(), 1);
+        assert_eq!(disk.file_names().unwrap(), [file::FILE_NAME]);
+    }
+
+    #[test]
+    fn an_undo_needs_no_disk_space() {
+        let (store, disk, old) = changed_store();
+        disk.set_capacity(0);
+        store.restore(&old).unwrap();
+        drop(old);
+        assert_eq!((store.committed().items().count(), file::read(&disk.after_crash(1)).unwrap().len()), (0, 0));
     }
 }

@@ -4,12 +4,11 @@
 //! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::engine::catalog::Catalog;
+use crate::engine::catalog::{CatalogStore, OldCatalog};
 use crate::engine::propagation::effect::EffectCommand;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::replication::replication_stream::ReplicationCommands;
@@ -36,7 +35,9 @@ struct CollectedEffects {
     /// several slots.
     for_replicas: ReplicationCommands,
     /// The catalog before the transaction, if the transaction has changed it.
-    old_catalog: Option<Arc<Catalog>>,
+    old_catalog: Option<OldCatalog>,
+    /// True if the position was in doubt before that change. See [`Propagator::set_position_in_doubt`].
+    was_in_doubt: bool,
 }
 
 impl<'a> PendingEffects<'a> {
@@ -74,9 +75,9 @@ impl<'a> PendingEffects<'a> {
     /// Returns true if all effects are propagated.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.collected
-            .as_ref()
-            .is_none_or(|collected| collected.for_log.is_empty() && collected.for_replicas.is_empty())
+        self.collected.as_ref().is_none_or(|collected| {
+            collected.for_log.is_empty() && collected.for_replicas.is_empty() && collected.old_catalog.is_none()
+        })
     }
 
     /// Records an effect only for replicas. For commands that change several slots, or no slot. Other commands use
@@ -94,14 +95,18 @@ impl<'a> PendingEffects<'a> {
 
     // ---- undo ---------------------------------------------------------------------------------------------------
 
-    /// Must be called before a transaction or script changes the catalog. Only the first call has an effect.
-    pub fn keep_old_catalog(&mut self, catalog: Arc<Catalog>) {
-        self.collected.get_or_insert_default().old_catalog.get_or_insert(catalog);
+    /// Keeps the catalog for an undo. Call it before each change in a transaction. Only the first catalog is kept.
+    pub fn keep_old_catalog(&mut self, store: &CatalogStore, was_in_doubt: bool) -> Result<(), String> {
+        if self.are_logged() && self.old_catalog().is_none() {
+            let collected = self.collected.get_or_insert_default();
+            (collected.old_catalog, collected.was_in_doubt) = (Some(store.keep_for_undo()?), was_in_doubt);
+        }
+        Ok(())
     }
 
     /// Returns the catalog before the transaction, if the transaction has changed it.
-    pub fn old_catalog(&self) -> Option<Arc<Catalog>> {
-        self.collected.as_ref()?.old_catalog.clone()
+    pub fn old_catalog(&self) -> Option<&OldCatalog> {
+        self.collected.as_ref()?.old_catalog.as_ref()
     }
 
     /// Returns the changed slots, each with its sequence number before the first pending effect.
@@ -113,9 +118,12 @@ impl<'a> PendingEffects<'a> {
         sequences
     }
 
-    /// Drops the pending effects. The caller must undo their changes in memory.
+    /// Drops the pending effects. The caller has restored the catalog, and must restore the slots.
     pub fn discard(&mut self) {
-        (self.collected, self.reserved_bytes) = (None, 0);
+        self.reserved_bytes = 0;
+        if let Some(collected) = self.collected.take().filter(|collected| collected.old_catalog.is_some()) {
+            self.set_position_in_doubt(collected.was_in_doubt);
+        }
     }
 
     // ---- log space ----------------------------------------------------------------------------------------------
@@ -126,7 +134,12 @@ impl<'a> PendingEffects<'a> {
     /// After its first change, a transaction or script may use preallocated space even on a full disk, so that it can
     /// finish. After a failure, all its later writes fail too, and `execution/undo.rs` undoes the earlier ones.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
-        self.try_reserve(bytes).inspect_err(|refusal| self.refusal = Some(*refusal))
+        self.try_reserve(bytes).inspect_err(|refusal| self.refuse(*refusal))
+    }
+
+    /// Records that a write has failed because of the disk.
+    pub fn refuse(&mut self, refusal: JournalError) {
+        self.refusal = Some(refusal);
     }
 
     /// Like [`PendingEffects::reserve_log_space`], for a change that the command can leave out. Later writes go on after
@@ -260,6 +273,7 @@ impl CommandKeyspace<'_> {
         else {
             return Ok(());
         };
+        collected.old_catalog = None;
         let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
         let mut write = propagator.begin_write();
         write.replicate_transaction(commands, &self.slots);

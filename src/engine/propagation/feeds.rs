@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::effect::EffectSink;
-use super::logged_slots::LoggedSlots;
+use super::undo_source::UndoSource;
 use crate::base::key_slot::SlotId;
 use crate::engine::catalog::Catalog;
 use crate::engine::replication::replication_stream::{ReplicationCursor, ReplicationStream};
@@ -35,8 +35,8 @@ pub struct Feeds {
     log: Mutex<Option<Arc<dyn EffectSink>>>,
     log_generation: AtomicU64,
     log_change: Notify,
-    /// Set after the data set is loaded.
-    pub logged_slots: OnceLock<Weak<dyn LoggedSlots>>,
+    /// Source of the slots for an undo. Empty until the data set is loaded.
+    pub undo_source: OnceLock<Weak<dyn UndoSource>>,
     /// The commands that replicas receive. Off until the first replica connects.
     pub replication_stream: Arc<ReplicationStream>,
 }
@@ -49,7 +49,7 @@ impl Feeds {
             log: Mutex::default(),
             log_generation: AtomicU64::new(0),
             log_change: Notify::new(),
-            logged_slots: OnceLock::new(),
+            undo_source: OnceLock::new(),
             replication_stream,
         }
     }

@@ -3,4 +3,4 @@
 pub mod effect;
 pub mod feed_write;
 pub mod feeds;
-pub mod logged_slots;
+pub mod undo_source;

@@ -4,7 +4,7 @@
 //! `restriction::BUSY_SCRIPT` is set, and most commands get an error.
 //!
 //! ```text
-//! NOT_WRITTEN --first write--> WRITTEN  cannot be killed, because its changes cannot be undone
+//! NOT_WRITTEN --first write--> WRITTEN  cannot be killed, because its changes would stay
 //!      |
 //!      +--SCRIPT KILL, FUNCTION KILL--> KILLED  ends soon and can no longer write
 //! ```

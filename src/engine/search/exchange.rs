@@ -184,7 +184,7 @@ struct Exchange {
 
 impl Exchange {
     fn step(&mut self, engine: &Engine) {
-        let (Some(layout), catalog) = (engine.layout(), engine.catalog.current()) else { return };
+        let (Some(layout), catalog) = (engine.layout(), engine.catalog.committed()) else { return };
         let own = &catalog.indexes;
         let is_source = layout.shards.contains_key(&layout.myself) && !own.is_empty();
         let is_same = std::mem::replace(&mut self.digest, own.digest()) == self.digest;

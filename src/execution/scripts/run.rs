@@ -106,7 +106,7 @@ pub fn run_script(
     cx.keyspace.effect = Effect::default();
     cx.keyspace.changes = changes_before;
     cx.keyspace.pending_effects.skips_replicas = false;
-    // The script may have caught the error of the refused write.
+    // A script can catch the error and reply normally. After an undo, the client must get the error instead.
     if !in_exec
         && let Some(refusal) = undo_if_refused(cx)
         && matches!(result, ScriptResult::Replied { .. })

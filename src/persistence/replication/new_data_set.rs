@@ -11,10 +11,8 @@ use std::sync::atomic::Ordering;
 use super::slot_copy_loader;
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::config::LiveConfig;
 use crate::engine::Engine;
 use crate::engine::clients::mailbox::PendingWakes;
-use crate::execution::registry;
 use crate::log::checkpoint::{JournalSource, NoPacer};
 use crate::persistence::catalog;
 use crate::persistence::import::{self, SyncHeader};
@@ -23,6 +21,7 @@ use crate::persistence::live_reader::LiveReader;
 use crate::persistence::live_slots::RecordEncoder;
 use crate::persistence::log_directory::NewLog;
 use crate::persistence::log_store::{JournalStart, LogOptions, LogStore};
+use crate::persistence::slot_loader::scratch_engine;
 use crate::replication::incoming_sync::{SyncError, SyncFormat};
 use crate::store::{DbIndex, SlotData};
 
@@ -42,9 +41,7 @@ fn has_keys(slot: &SlotData) -> bool {
 impl<'e> NewDataSet<'e> {
     /// Creates an empty data set without a log.
     pub fn new(server: &'e Arc<Engine>) -> NewDataSet<'e> {
-        let config = LiveConfig::new((*server.config.load()).clone(), None);
-        let content = Arc::new(Engine::new(config, 1, registry::count(), server.keyspace.hasher().clone()));
-        NewDataSet { server, content, log: None, directory: None }
+        NewDataSet { server, content: scratch_engine(server), log: None, directory: None }
     }
 
     /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.

@@ -281,7 +281,7 @@ impl EffectSink for RecordingSink {
     }
 
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        // A simulated disk rarely becomes full at just this moment.
+        // Refuse every third call, because the simulated disk is rarely full in the middle of a transaction.
         if self.late_reservations.fetch_add(1, Ordering::Relaxed) % 3 == 1 {
             return Err(JournalError::Full);
         }

@@ -109,7 +109,7 @@ impl SimulatedServer {
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };
         let options = options(rng);
         let log = Arc::new(LogStore::open(&locked, &engine, &options)?);
-        engine.feeds.logged_slots.get_or_init(|| Arc::downgrade(&log) as _);
+        engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&log) as _);
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));
         engine.change_feeds(|feeds| feeds.set_log(Some(recorder.clone())));
         engine.persistence.end_loading();

@@ -41,7 +41,7 @@ pub(in crate::commands::search) fn change_on_all_shards(
 fn collect_promises(engine: &Engine) -> Result<(Version, Outcomes<Report>, Definitions), ReplyError> {
     let (mut highest, mut pause_ms, end_ms) = (Version::default(), PAUSE_MS[0], clock::steady_ms() + WAIT_MS_MAX);
     while clock::steady_ms() < end_ms {
-        let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
+        let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.committed());
         let ballot = highest.max(catalog.indexes.highest_version()).next(clock::unix_ms(), random::below(u64::MAX));
         let reports = exchange::prepare(engine, layout.shards.keys().copied(), &catalog.indexes, ballot);
         let (newest, promised) =

@@ -57,7 +57,7 @@ pub fn shard_prepare(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn write_report(cx: &mut Cx<'_>, digest: &[u8], promised: Version) -> CommandResult {
     let (engine, digest) = (cx.engine(), u64::from_le_bytes(digest.try_into().map_err(|_| DAMAGED_MESSAGE)?));
     let refusal = engine.check_newer_write(Feature::Search, cx.session).err();
-    cx.reply.bulk(&Report::encode(&engine.catalog.current().indexes, digest, refusal, promised));
+    cx.reply.bulk(&Report::encode(&engine.catalog.committed().indexes, digest, refusal, promised));
     Ok(())
 }
 

@@ -1,20 +1,23 @@
-//! The way back from the log to the memory: loads slots again, to undo changes that the log has not received.
+//! The interface that loads slots from the log again, to undo changes that exist only in memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use crate::base::key_slot::SlotId;
 use crate::store::{Db, DbIndex};
 
-/// The databases of one slot.
-pub type SlotKeys = Vec<(DbIndex, Db)>;
+/// The databases of one slot, or the reason why they cannot be loaded.
+pub type LoadedSlot = Result<Vec<(DbIndex, Db)>, String>;
 
 /// A log that can load single slots while the server runs.
-pub trait LoggedSlots: Send + Sync {
-    /// Checks that the log of each slot can be read, and ends with the given sequence number. Then starts to load the
-    /// slots in ascending order. The receiver closes early if a slot cannot be loaded. The caller holds the slots.
-    fn load_slots(&self, sequences: &BTreeMap<SlotId, u64>) -> Result<Receiver<SlotKeys>, UndoError>;
+pub trait UndoSource: Send + Sync {
+    /// Checks that the log of each slot is readable and ends with its number in `sequences`. Then starts to load the
+    /// slots in ascending order. The caller holds the locks of the slots.
+    ///
+    /// The new keys do not count for `maxmemory` until the receiver is dropped. So free the old keys first.
+    fn reload_slots(self: Arc<Self>, sequences: &BTreeMap<SlotId, u64>) -> Result<Receiver<LoadedSlot>, UndoError>;
 }
 
 /// Reason why changes cannot be undone.

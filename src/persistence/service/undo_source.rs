@@ -6,15 +6,15 @@ use std::sync::mpsc::Receiver;
 
 use super::PersistenceService;
 use crate::base::key_slot::SlotId;
-use crate::engine::propagation::logged_slots::{LoggedSlots, SlotKeys, UndoError};
+use crate::engine::propagation::undo_source::{LoadedSlot, UndoError, UndoSource};
 
-impl LoggedSlots for PersistenceService {
-    fn load_slots(&self, sequences: &BTreeMap<SlotId, u64>) -> Result<Receiver<SlotKeys>, UndoError> {
-        // A new log receives effects before it has the whole data set. The service gets it only afterwards.
+impl UndoSource for PersistenceService {
+    fn reload_slots(self: Arc<Self>, sequences: &BTreeMap<SlotId, u64>) -> Result<Receiver<LoadedSlot>, UndoError> {
+        // While the log is being turned on or replaced, the effects go to a log that `self.log` does not have yet.
         let (log, sink) = (self.log.lock().clone(), self.engine.effect_sink());
         match log.zip(sink) {
             Some((log, sink)) if std::ptr::addr_eq(Arc::as_ptr(&log.journal), Arc::as_ptr(&sink)) => {
-                log.load_slots(sequences)
+                log.reload_slots(sequences)
             }
             _ => Err(UndoError::IncompleteLog),
         }
