@@ -612,9 +612,12 @@ fn a_transaction_or_script_that_outgrows_the_disk_is_undone() {
     check(&mut client, "FT.CREATE index PREFIX 1 doc: SCHEMA tag TAG\nHSET doc:1 tag old");
     check(&mut client, "TS.CREATE raw LABELS name raw\nTS.CREATE sum\nTS.CREATERULE raw sum AGGREGATION sum 10");
     compact_log(&mut client);
-    check(&mut client, "TS.ADD raw 1 1\nRPUSH list a b\nCOPY list list DB 3\nBF.ADD bloom a");
+    check(&mut client, "TS.ADD raw 1 1\nRPUSH list a b\nCOPY list list DB 3");
+    let mut reader = server.client();
+    reader.send_line("XREAD BLOCK 0 STREAMS stream 0");
+    wait_until("the reader is blocked", || client.info("clients", "blocked_clients") == "1");
     let grow = format!("EVAL \"{GROW}\" 0");
-    let changes = "HSET doc:1 tag new\nTS.ADD raw 20 1\nLPOP list\nBF.ADD bloom b\nSELECT 3\nDEL list";
+    let changes = "HSET doc:1 tag new\nTS.ADD raw 20 1\nLPOP list\nXADD stream 1 a b\nSELECT 3\nDEL list";
     let catalog = "FT.CREATE other SCHEMA text TEXT\nFUNCTION DELETE l";
     for (lines, last, code) in [
         (format!("MULTI\n{changes}\n{grow}"), "EXEC", "EXECABORT"),
@@ -631,6 +634,7 @@ fn a_transaction_or_script_that_outgrows_the_disk_is_undone() {
         assert!(error.starts_with(code) && error.contains("No space left on device"), "{lines}: {error}");
         assert_eq!(client.run("DEBUG DIGEST"), digest, "{lines} {last}");
         check(&mut client, STATE);
+        assert_eq!(client.info("clients", "blocked_clients"), "1");
     }
     wait_until("writes work", || !client.run("TS.ADD raw 30 1").is_error());
     check(&mut client, "TS.RANGE sum - + => [[:0 +1]]\nWAIT 1 19000 => :1");
@@ -650,24 +654,28 @@ fn a_transaction_or_script_that_outgrows_the_disk_is_undone() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn an_undo_evicts_no_keys_and_wakes_no_readers() {
+fn an_undo_stays_within_maxmemory() {
     const OVERWRITE: &str = "for i = 1, 30 do redis.call('set', 'big', string.rep('v', 1e6)) end";
-    let Some(disk) = small_disk("an_undo_evicts_no_keys", 512 << 20) else { return };
+    let Some(disk) = small_disk("an_undo_stays_within_maxmemory", 512 << 20) else { return };
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8"), "--io-threads", "2"]);
-    let (mut client, mut reader) = (server.client(), server.client());
+    // The watcher is on the other worker, so it gets replies during the undo.
+    let (mut client, mut watcher) = (server.client(), server.client());
+    let mut used_bytes = || watcher.info("memory", "used_memory").parse::<u64>().expect("a number");
     check(&mut client, "DEBUG POPULATE 500000 {tag} 100\nDEBUG POPULATE 1000 other");
     compact_log(&mut client);
     // The memory has room for the script, but not for a second copy of the slot.
-    let limit = client.info("memory", "used_memory").parse::<u64>().expect("a number") + (40 << 20);
+    let limit = used_bytes() + (40 << 20);
     check(&mut client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
     disk.fill_up_to(100 << 20);
-    reader.send_line("XREAD BLOCK 0 STREAMS stream $");
-    wait_until("the reader is blocked", || client.info("clients", "blocked_clients") == "1");
-    check(&mut client, &format!("MULTI\nINCR {{tag}}count\nXADD stream 1 a b\nEVAL \"{OVERWRITE}\" 0"));
-    assert!(client.run("EXEC").error().starts_with("EXECABORT"));
+    check(&mut client, &format!("MULTI\nINCR {{tag}}count\nEVAL \"{OVERWRITE}\" 0"));
+    client.send_line("EXEC");
+    wait_until("the undo ends", || {
+        assert!(used_bytes() <= limit);
+        server.log().contains("was undone")
+    });
+    assert!(client.reply().error().starts_with("EXECABORT"));
     check(&mut client, "DBSIZE => :501000");
-    assert_eq!(client.info("clients", "blocked_clients"), "1");
 }
 
 #[test]
