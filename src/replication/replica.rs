@@ -154,7 +154,7 @@ pub struct Handshake {
     rewind_plan: Option<Box<RewindPlan>>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
-    /// True if the primary has named its dialect.
+    /// True if the primary is Cairn. Only Cairn names a dialect in its reply.
     is_primary_cairn: bool,
     json_dialect: Option<Dialect>,
     write_defaults: Result<Vec<Vec<u8>>, String>,
@@ -205,8 +205,8 @@ impl Handshake {
         self.write_defaults.as_deref()
     }
 
-    /// Returns true if the primary is a Redis whose write defaults this replica may know from an earlier handshake. Its
-    /// replication id must be in the history of this replica, because a restart or a promotion changes the id.
+    /// Returns true if the primary is Redis, and its replication id is in the history of this replica. Then the known
+    /// write defaults came from this Redis. Redis gets a new id at a restart or promotion.
     pub fn is_known_redis(&self, sync: &HandshakeAction) -> bool {
         let id = match sync {
             HandshakeAction::PartialSync { replication_id } => replication_id.as_ref(),

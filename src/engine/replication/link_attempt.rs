@@ -4,6 +4,7 @@
 //! Each step gets the role generation in which its attempt began. After a newer REPLICAOF, the step changes nothing.
 //! The caller must not hold the global lock.
 
+use super::write_defaults::DefaultsChange;
 use crate::base::clock;
 use crate::engine::state::Engine;
 use crate::replication::link_error::LinkError;
@@ -85,22 +86,18 @@ impl Engine {
             // A cluster knows by itself to which shard a data set belongs.
             let shares_nothing = matches!(action, Ok(HandshakeAction::FullSync { shared_offset: None, .. }))
                 && !self.cluster.is_enabled();
-            let mut has_new_defaults = false;
+            let mut defaults_change = DefaultsChange::None;
             self.replication.role.with_link_of(generation, |link| {
                 if let Ok(sync) = &action {
                     self.set_json_dialect_of_primary(handshake.json_dialect());
-                    has_new_defaults = self.adopt_write_defaults(handshake, sync);
+                    defaults_change = self.adopt_write_defaults(handshake, sync);
                 }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {
                     link.open_gap(Obstacle::NoPosition);
                 }
             });
-            if has_new_defaults {
-                self.store_write_defaults();
-                // The replicas of this server read the new values when they connect again.
-                self.disconnect_replicas();
-            }
+            self.apply_defaults_change(generation, defaults_change);
         }
         if let Ok(HandshakeAction::PartialSync { replication_id }) = &action {
             tracing::info!("Successful partial resynchronization with primary.");

@@ -2,9 +2,11 @@
 //!
 //! The writes of Redis in the backlog still need these values. So the server keeps them after a promotion, stores
 //! them with the stream, and sends them to its own replicas.
+//! When known values change, the server drops its backlog, because it has only one set of values for its whole stream.
 //! The effects of Cairn do not depend on them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwapOption;
 use cairn_json::Dialect;
@@ -12,6 +14,7 @@ use cairn_json::Dialect;
 use crate::config::Config;
 use crate::config::write_defaults::{self, Words};
 use crate::engine::Engine;
+use crate::log::replication::StreamMark;
 use crate::replication::replica::{Handshake, HandshakeAction};
 
 /// Only the write defaults of each `Config` count. `None` means that they are unknown, so this server uses its own.
@@ -20,6 +23,16 @@ pub(super) struct StreamDefaults {
     current: ArcSwapOption<Config>,
     /// The values for the stream after the running full sync. If this sync fails, the old stream keeps its values.
     after_full_sync: ArcSwapOption<Config>,
+}
+
+/// How a handshake has changed the values of the present stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DefaultsChange {
+    None,
+    /// The backlog stays. Its values were unknown, or a rewind needs it.
+    KeepsBacklog,
+    /// The writes in the backlog need the old values.
+    OutdatesBacklog,
 }
 
 impl StreamDefaults {
@@ -50,18 +63,16 @@ impl Engine {
         self.replication.role.write_defaults.current.load().as_deref().map(write_defaults::words).unwrap_or_default()
     }
 
-    /// Takes the write defaults of a finished handshake. Returns true if the values of the present stream have changed.
-    pub(super) fn adopt_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> bool {
+    /// Takes the write defaults of a finished handshake. The caller must then call [`Engine::apply_defaults_change`].
+    pub(super) fn adopt_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> DefaultsChange {
         let defaults = &self.replication.role.write_defaults;
         let (old, is_full_sync) = (defaults.to_stored(), matches!(sync, HandshakeAction::FullSync { .. }));
         let new = match (handshake.write_defaults(), handshake.json_dialect()) {
             (Ok(words), Dialect::Redis8) | (Ok(words @ [_, ..]), _) => {
                 Some(Arc::new(write_defaults::replace(&self.config.load(), words)))
             }
-            // The new writes need no values, but the backlog of this server can still need the known ones.
-            (Ok([]), Dialect::Cairn) if !is_full_sync => return false,
             (Ok([]), _) => None,
-            // Only the first replica of a chain decides this. So the others always have the same values as the first.
+            // Only the direct replica of Redis keeps old values. The other replicas get the values of their primary.
             (Err(reply), _) if old.is_some() && handshake.is_known_redis(sync) => {
                 tracing::warn!(
                     "This replica keeps the last known bf-*, cf-* and ts-* directives of its primary, because the \
@@ -79,13 +90,33 @@ impl Engine {
         };
         let target = if is_full_sync { &defaults.after_full_sync } else { &defaults.current };
         target.store(new);
-        defaults.to_stored() != old
+        match sync {
+            _ if defaults.to_stored() == old => DefaultsChange::None,
+            HandshakeAction::PartialSync { .. } if old.is_some() => DefaultsChange::OutdatesBacklog,
+            _ => DefaultsChange::KeepsBacklog,
+        }
     }
 
-    /// Stores the write defaults in the header of the stored stream.
-    pub(super) fn store_write_defaults(&self) {
+    /// Stores changed write defaults with the stream, and makes the replicas of this server read them. `generation` is
+    /// the role generation of the link. The caller must not hold the global lock.
+    pub(super) fn apply_defaults_change(&self, generation: u64, change: DefaultsChange) {
+        if change == DefaultsChange::None {
+            return;
+        }
+        let stream = &self.feeds.replication_stream;
+        if change == DefaultsChange::OutdatesBacklog
+            && let Some(_exclusive_guard) = self.lock_for_generation(generation)
+        {
+            tracing::info!("The bf-*, cf-* or ts-* directives have changed. Replicas that lag need a full sync.");
+            let database = self.replication.role.selected_db.load(Ordering::Relaxed);
+            stream
+                .begin_relay(Some(StreamMark { offset: stream.end(), database }), self.config.load().repl_backlog_size);
+            self.store_position();
+        }
         // `store_stream` holds this lock while it makes a new header.
-        let _ids = self.replication.ids.lock();
-        self.feeds.replication_stream.store_write_defaults(self.replication.role.write_defaults.to_stored());
+        let ids = self.replication.ids.lock();
+        stream.store_write_defaults(self.replication.role.write_defaults.to_stored());
+        drop(ids);
+        self.disconnect_replicas();
     }
 }

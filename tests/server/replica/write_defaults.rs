@@ -196,6 +196,37 @@ fn each_replica_uses_its_own_directives_if_a_new_primary_refuses_config_get() {
 }
 
 #[test]
+fn replicas_that_were_away_agree_with_a_replica_that_has_forgotten_the_directives() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let [replica, early, late] = [(); 3].map(|()| Server::start_with(OPTIONS));
+    check(&mut replica.client(), "SAVE");
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(&replica, &listener);
+    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    wait_for_link(&mut replica.client());
+    for server in [&early, &late] {
+        follow(&mut server.client(), &replica);
+        wait_for_link(&mut server.client());
+    }
+    follow_listener(&early, &unreachable);
+    stream.write_all(encode("BF.ADD old a").as_bytes()).expect("send the stream");
+    late.client().wait_for("EXISTS old", &Reply::Integer(1));
+    follow_listener(&late, &unreachable);
+    drop(stream);
+    let mut stream = answer_handshake(&listener, "");
+    stream.write_all(format!("+CONTINUE {}\r\n{}", "b".repeat(40), encode("BF.ADD new a")).as_bytes()).expect("send");
+    replica.client().wait_for("EXISTS new", &Reply::Integer(1));
+    check(&mut replica.client(), "REPLICAOF NO ONE");
+    for server in [&early, &late] {
+        follow(&mut server.client(), &replica);
+        server.client().wait_for("EXISTS new", &Reply::Integer(1));
+        check(&mut server.client(), "BF.INFO old CAPACITY => [:9]\nBF.INFO new CAPACITY => [:100]");
+    }
+    assert_eq!(replica.client().info("stats", "sync_partial_ok"), "1");
+}
+
+#[test]
 fn psync_is_refused_if_the_directives_change_during_the_handshake() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let replica = Server::start_with(OPTIONS);
