@@ -23,7 +23,8 @@ pub(super) fn change_catalog<R>(
     let kept = if may_be_undone { pending.keep_old_catalog(&engine.catalog, was_in_doubt) } else { Ok(()) };
     let result = kept.and_then(|()| work(&engine.catalog)).map_err(|error| {
         pending.set_position_in_doubt(was_in_doubt);
-        if may_be_undone && file::is_write_error(&error) {
+        if may_be_undone && error.starts_with(file::WRITE_ERROR) {
+            tracing::warn!("A transaction or script cannot continue: {error}");
             pending.refuse(JournalError::Catalog);
         }
         ReplyError::Bytes(error.into_bytes())

@@ -38,7 +38,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
     let (db, lacks_database) = (cx.session.db, cx.session.lacks_database);
     if let Err(refusal) = run_queue(cx, transaction, request_log_bytes) {
         cx.session.select(db);
-        // A command such as DEBUG RELOAD must not reply later.
+        // EXEC replies with an error now. So cancel the delayed reply of a command such as DEBUG RELOAD.
         (cx.session.lacks_database, cx.session.blocked_on) = (lacks_database, None);
         return Err(ReplyError::discarded_transaction(&effects::log_stopped_error(cx, refusal)));
     }
@@ -82,7 +82,7 @@ fn adopt_role(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.ensure_propagator(propagator);
 }
 
-/// Refuses the writes after a refusal that was not undone. Otherwise, DEL could remove a key whose COPY has failed.
+/// Fails if the log has refused an earlier write of this transaction. Otherwise, DEL could remove a key whose COPY has failed.
 fn check_earlier_writes(cx: &Cx<'_>) -> CommandResult {
     match cx.keyspace.pending_effects.refusal() {
         Some(error) if cx.command.has(WRITE) && !cx.session.must_obey() => Err(effects::log_stopped_error(cx, error)),

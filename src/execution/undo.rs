@@ -50,7 +50,7 @@ fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoErr
         engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     }
     cx.keyspace.pending_effects.discard();
-    // Blocked clients go on waiting.
+    // The undone writes must not wake blocked clients.
     cx.keyspace.notifications.take_ready_keys();
     for (id, sequence) in sequences {
         let dbs = loaded.recv().unwrap_or_else(|_| Err("an internal error has interrupted an undo".into()));

@@ -26,6 +26,8 @@ use crate::log::storage::{Storage, StorageFile};
 use crate::rdb::libraries;
 
 pub const FILE_NAME: &str = "functions";
+/// The start of the error reply if the file cannot be written.
+pub const WRITE_ERROR: &str = "MISCONF Errors writing to the file of functions and indexes: ";
 /// The catalog before a running transaction.
 const UNDO_FILE_NAME: &str = "functions.undo";
 /// First byte of a payload that is not finished.
@@ -50,7 +52,7 @@ pub(super) struct UndoFile {
 
 impl Drop for UndoFile {
     fn drop(&mut self) {
-        // After an undo, the file has another name.
+        // After an undo, the removal fails, because `restore` has renamed the file.
         let _ = self.storage.remove(UNDO_FILE_NAME);
     }
 }
@@ -134,12 +136,7 @@ impl CatalogFile {
 }
 
 fn failed(error: io::Error) -> String {
-    format!("MISCONF Errors writing to the file of functions and indexes: {error}")
-}
-
-/// Returns true if a change of the catalog has failed because of its file.
-pub fn is_write_error(error: &str) -> bool {
-    error.starts_with("MISCONF ")
+    format!("{WRITE_ERROR}{error}")
 }
 
 /// Writes a new file with these items and waits until it is on the disk. Returns its size.
@@ -152,8 +149,9 @@ pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storag
 pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
-    file.write_at(bytes, 0)?;
-    publish(&**storage, &*file, &new_name, name)
+    let written = file.write_at(bytes, 0).and_then(|()| publish(&**storage, &*file, &new_name, name));
+    // An incomplete file would keep the last free space of a full disk.
+    written.inspect_err(|_| _ = storage.remove(&new_name))
 }
 
 /// Gives a written file its final name, and waits until both are on the disk.

@@ -101,7 +101,7 @@ pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
     file: Mutex<Option<CatalogFile>>,
-    /// The content of the last [`OldCatalog`].
+    /// The catalog before the running transaction. The reference ends when its [`OldCatalog`] is dropped.
     before_transaction: Mutex<Weak<Catalog>>,
 }
 
@@ -125,7 +125,7 @@ impl CatalogStore {
         (*before.upgrade().unwrap_or_else(|| self.current())).clone()
     }
 
-    /// Undoes the changes of a transaction. After an error, they stay.
+    /// Restores the old catalog. If this fails, the changes of the transaction stay.
     pub fn restore(&self, old: &OldCatalog) -> Result<(), String> {
         let mut file = self.file.lock();
         file.as_mut().zip(old.file.as_ref()).map_or(Ok(()), |(file, copy)| file.restore(copy))?;

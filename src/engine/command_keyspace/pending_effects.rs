@@ -36,7 +36,7 @@ struct CollectedEffects {
     for_replicas: ReplicationCommands,
     /// The catalog before the transaction, if the transaction has changed it.
     old_catalog: Option<OldCatalog>,
-    /// True if the position was in doubt before that change. See [`Propagator::set_position_in_doubt`].
+    /// True if the replication position was in doubt before the transaction changed the catalog.
     was_in_doubt: bool,
 }
 
@@ -273,7 +273,9 @@ impl CommandKeyspace<'_> {
         else {
             return Ok(());
         };
-        collected.old_catalog = None;
+        if collected.old_catalog.take().is_some() {
+            propagator.on_catalog_committed();
+        }
         let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
         let mut write = propagator.begin_write();
         write.replicate_transaction(commands, &self.slots);

@@ -207,6 +207,12 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
+    /// Tells the other shards about the changes of the catalog that a transaction has made.
+    #[cold]
+    pub(in crate::engine) fn on_catalog_committed(&self) {
+        self.engine.indexes.follow_catalog();
+    }
+
     /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.
     pub(in crate::engine) fn note_own_removal(&self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
         let (engine, stream) = (self.engine, self.replication_stream);

@@ -16,7 +16,7 @@ pub trait UndoSource: Send + Sync {
     /// Checks that the log of each slot is readable and ends with its number in `sequences`. Then starts to load the
     /// slots in ascending order. The caller holds the locks of the slots.
     ///
-    /// The new keys do not count for `maxmemory` until the receiver is dropped. So free the old keys first.
+    /// The loaded keys count for `maxmemory` only after the receiver is dropped. Free the replaced keys before that.
     fn reload_slots(self: Arc<Self>, sequences: &BTreeMap<SlotId, u64>) -> Result<Receiver<LoadedSlot>, UndoError>;
 }
 
