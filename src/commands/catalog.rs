@@ -24,7 +24,7 @@ pub(super) fn change_catalog<R>(
     let result = kept.and_then(|()| work(&engine.catalog)).map_err(|error| {
         pending.set_position_in_doubt(was_in_doubt);
         if may_be_undone && error.starts_with(file::WRITE_ERROR) {
-            tracing::warn!("A transaction or script cannot continue: {error}");
+            tracing::warn!("A write of a transaction or script has failed: {error}");
             pending.refuse(JournalError::Catalog);
         }
         ReplyError::Bytes(error.into_bytes())

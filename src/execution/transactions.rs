@@ -82,7 +82,8 @@ fn adopt_role(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.ensure_propagator(propagator);
 }
 
-/// Fails if the log has refused an earlier write of this transaction. Otherwise, DEL could remove a key whose COPY has failed.
+/// Fails if the log has refused an earlier write of this transaction. Without this check, DEL could remove a key whose
+/// COPY has failed.
 fn check_earlier_writes(cx: &Cx<'_>) -> CommandResult {
     match cx.keyspace.pending_effects.refusal() {
         Some(error) if cx.command.has(WRITE) && !cx.session.must_obey() => Err(effects::log_stopped_error(cx, error)),

@@ -56,7 +56,7 @@ fn check_history(history: &LogHistory, sequences: &BTreeMap<SlotId, u64>) -> Res
     })
 }
 
-/// Loads and sends each slot. Then waits until the receiver is dropped, so that the memory still counts for this job.
+/// Loads and sends each slot. Then waits until the receiver is dropped, so the keys do not yet count for `maxmemory`.
 fn send_slots(
     scratch: &Arc<Engine>,
     history: &LogHistory,

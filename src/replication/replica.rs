@@ -210,10 +210,10 @@ impl Handshake {
     pub fn is_known_redis(&self, sync: &HandshakeAction) -> bool {
         let id = match sync {
             HandshakeAction::PartialSync { replication_id } => replication_id.as_ref(),
-            HandshakeAction::FullSync { replication_id, .. } | HandshakeAction::Rewind { replication_id, .. } => {
-                Some(replication_id)
-            }
-            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => return false,
+            HandshakeAction::FullSync { replication_id, .. } => Some(replication_id),
+            HandshakeAction::Diverged(branch) => Some(&branch.primary_history.end.id),
+            HandshakeAction::Rewind { plan, .. } => Some(&plan.branch.primary_history.end.id),
+            HandshakeAction::Send(_) => return false,
         };
         !self.is_primary_cairn && id.is_none_or(|id| self.info.history.end_of(id).is_some())
     }

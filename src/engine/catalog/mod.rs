@@ -101,7 +101,7 @@ pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
     file: Mutex<Option<CatalogFile>>,
-    /// The catalog before the running transaction. The reference ends when its [`OldCatalog`] is dropped.
+    /// The catalog before the running transaction. Empty after the [`OldCatalog`] is dropped.
     before_transaction: Mutex<Weak<Catalog>>,
 }
 

@@ -4,7 +4,6 @@
 //! Each step gets the role generation in which its attempt began. After a newer REPLICAOF, the step changes nothing.
 //! The caller must not hold the global lock.
 
-use super::write_defaults::DefaultsChange;
 use crate::base::clock;
 use crate::engine::state::Engine;
 use crate::replication::link_error::LinkError;
@@ -72,6 +71,12 @@ impl Engine {
         line: &[u8],
     ) -> Result<HandshakeAction, LinkError> {
         let action = handshake.handle_line(line);
+        if let Ok(diverged @ HandshakeAction::Diverged(_)) = &action
+            && self.replaces_write_defaults(handshake, diverged)
+        {
+            tracing::info!("A rewind is impossible, because the bf-*, cf-* or ts-* directives have changed.");
+            return Ok(HandshakeAction::Send(handshake.request_sync(None)));
+        }
         let is_last = !matches!(action, Ok(HandshakeAction::Send(_) | HandshakeAction::Diverged(_)));
         if is_last && self.replication.failover.is_handing_over() {
             // FAILOVER ABORT may run while this thread waits for the lock.
@@ -86,18 +91,18 @@ impl Engine {
             // A cluster knows by itself to which shard a data set belongs.
             let shares_nothing = matches!(action, Ok(HandshakeAction::FullSync { shared_offset: None, .. }))
                 && !self.cluster.is_enabled();
-            let mut defaults_change = DefaultsChange::None;
             self.replication.role.with_link_of(generation, |link| {
-                if let Ok(sync) = &action {
+                if action.is_ok() {
                     self.set_json_dialect_of_primary(handshake.json_dialect());
-                    defaults_change = self.adopt_write_defaults(handshake, sync);
                 }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {
                     link.open_gap(Obstacle::NoPosition);
                 }
             });
-            self.apply_defaults_change(generation, defaults_change);
+            if let Ok(sync) = &action {
+                self.adopt_write_defaults(generation, handshake, sync);
+            }
         }
         if let Ok(HandshakeAction::PartialSync { replication_id }) = &action {
             tracing::info!("Successful partial resynchronization with primary.");

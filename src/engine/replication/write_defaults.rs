@@ -2,8 +2,10 @@
 //!
 //! The writes of Redis in the backlog still need these values. So the server keeps them after a promotion, stores
 //! them with the stream, and sends them to its own replicas.
-//! When known values change, the server drops its backlog, because it has only one set of values for its whole stream.
-//! The effects of Cairn do not depend on them.
+//! The effects of Cairn need no such values.
+//!
+//! The whole stream has one set of values. So if known values change, a partial sync drops the backlog, and a full sync
+//! replaces a rewind.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,20 +27,14 @@ pub(super) struct StreamDefaults {
     after_full_sync: ArcSwapOption<Config>,
 }
 
-/// How a handshake has changed the values of the present stream.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum DefaultsChange {
-    None,
-    /// The backlog stays. Its values were unknown, or a rewind needs it.
-    KeepsBacklog,
-    /// The writes in the backlog need the old values.
-    OutdatesBacklog,
+fn stored_form(defaults: Option<&Config>) -> Option<Words> {
+    defaults.map(write_defaults::changed_words)
 }
 
 impl StreamDefaults {
     /// Returns the values for the header of the stored stream.
     pub fn to_stored(&self) -> Option<Words> {
-        self.current.load().as_deref().map(write_defaults::changed_words)
+        stored_form(self.current.load().as_deref())
     }
 
     /// Takes the values from the header of the stored stream.
@@ -63,60 +59,61 @@ impl Engine {
         self.replication.role.write_defaults.current.load().as_deref().map(write_defaults::words).unwrap_or_default()
     }
 
-    /// Takes the write defaults of a finished handshake. The caller must then call [`Engine::apply_defaults_change`].
-    pub(super) fn adopt_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> DefaultsChange {
-        let defaults = &self.replication.role.write_defaults;
-        let (old, is_full_sync) = (defaults.to_stored(), matches!(sync, HandshakeAction::FullSync { .. }));
-        let new = match (handshake.write_defaults(), handshake.json_dialect()) {
+    /// Returns the write defaults for the stream after `sync`.
+    fn next_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> Option<Arc<Config>> {
+        match (handshake.write_defaults(), handshake.json_dialect()) {
             (Ok(words), Dialect::Redis8) | (Ok(words @ [_, ..]), _) => {
                 Some(Arc::new(write_defaults::replace(&self.config.load(), words)))
             }
-            (Ok([]), _) => None,
             // Only the direct replica of Redis keeps old values. The other replicas get the values of their primary.
-            (Err(reply), _) if old.is_some() && handshake.is_known_redis(sync) => {
-                tracing::warn!(
-                    "This replica keeps the last known bf-*, cf-* and ts-* directives of its primary, because the \
-                     primary has refused to send them again: {reply}"
-                );
-                defaults.current.load_full()
-            }
-            (Err(reply), _) => {
-                tracing::warn!(
-                    "New filters and time series get the bf-*, cf-* and ts-* directives of this replica, because the \
-                     primary has refused to send its values: {reply}"
-                );
-                None
-            }
-        };
-        let target = if is_full_sync { &defaults.after_full_sync } else { &defaults.current };
-        target.store(new);
-        match sync {
-            _ if defaults.to_stored() == old => DefaultsChange::None,
-            HandshakeAction::PartialSync { .. } if old.is_some() => DefaultsChange::OutdatesBacklog,
-            _ => DefaultsChange::KeepsBacklog,
+            (Err(_), _) if handshake.is_known_redis(sync) => self.replication.role.write_defaults.current.load_full(),
+            _ => None,
         }
     }
 
-    /// Stores changed write defaults with the stream, and makes the replicas of this server read them. `generation` is
-    /// the role generation of the link. The caller must not hold the global lock.
-    pub(super) fn apply_defaults_change(&self, generation: u64, change: DefaultsChange) {
-        if change == DefaultsChange::None {
-            return;
+    /// Returns true if the present stream has known write defaults, and `sync` would change them.
+    pub(super) fn replaces_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> bool {
+        let old = self.replication.role.write_defaults.to_stored();
+        old.is_some() && old != stored_form(self.next_write_defaults(handshake, sync).as_deref())
+    }
+
+    /// Takes the write defaults of a finished handshake. `generation` is the role generation of the link. The caller
+    /// must not hold the global lock.
+    pub(super) fn adopt_write_defaults(&self, generation: u64, handshake: &Handshake, sync: &HandshakeAction) {
+        let (role, new) = (&self.replication.role, self.next_write_defaults(handshake, sync));
+        match (handshake.write_defaults(), &new) {
+            (Ok(_), _) => {}
+            (Err(reply), Some(_)) => tracing::warn!(
+                "This replica keeps the last known bf-*, cf-* and ts-* directives of its primary, because the primary \
+                 has refused to send them again: {reply}"
+            ),
+            (Err(reply), None) => tracing::warn!(
+                "New filters and time series get the bf-*, cf-* and ts-* directives of this replica, because the \
+                 primary has refused to send its values: {reply}"
+            ),
         }
-        let stream = &self.feeds.replication_stream;
-        if change == DefaultsChange::OutdatesBacklog
-            && let Some(_exclusive_guard) = self.lock_for_generation(generation)
-        {
+        if matches!(sync, HandshakeAction::FullSync { .. }) {
+            role.with_link_of(generation, |_| role.write_defaults.after_full_sync.store(new));
+        } else if stored_form(new.as_deref()) != role.write_defaults.to_stored() {
+            self.change_write_defaults(generation, new);
+        }
+    }
+
+    /// Changes the write defaults of the present stream. Does nothing if there was a newer REPLICAOF.
+    fn change_write_defaults(&self, generation: u64, new: Option<Arc<Config>>) {
+        let Some(_exclusive_guard) = self.lock_for_generation(generation) else { return };
+        let (role, stream) = (&self.replication.role, &self.feeds.replication_stream);
+        if role.write_defaults.current.swap(new).is_some() {
             tracing::info!("The bf-*, cf-* or ts-* directives have changed. Replicas that lag need a full sync.");
-            let database = self.replication.role.selected_db.load(Ordering::Relaxed);
-            stream
-                .begin_relay(Some(StreamMark { offset: stream.end(), database }), self.config.load().repl_backlog_size);
+            let start = StreamMark { offset: stream.end(), database: role.selected_db.load(Ordering::Relaxed) };
+            stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
             self.store_position();
+        } else {
+            // `store_stream` holds this lock while it makes a new header.
+            let _ids = self.replication.ids.lock();
+            stream.store_write_defaults(role.write_defaults.to_stored());
         }
-        // `store_stream` holds this lock while it makes a new header.
-        let ids = self.replication.ids.lock();
-        stream.store_write_defaults(self.replication.role.write_defaults.to_stored());
-        drop(ids);
+        // The replicas of this server read the new values when they connect again.
         self.disconnect_replicas();
     }
 }

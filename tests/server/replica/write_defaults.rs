@@ -20,12 +20,17 @@ fn follow_listener(server: &Server, listener: &TcpListener) {
 
 /// Answers a handshake as Redis 8 does, up to PSYNC. Without `directives`, refuses CONFIG GET.
 fn answer_handshake(listener: &TcpListener, directives: &str) -> TcpStream {
+    answer_handshake_with_info(listener, directives, "-ERR unknown\r\n")
+}
+
+fn answer_handshake_with_info(listener: &TcpListener, directives: &str, info_reply: &str) -> TcpStream {
     let (mut socket, _) = listener.accept().expect("the connection of the replica");
     for line in BufReader::new(socket.try_clone().expect("clone the socket")).lines() {
         let reply = match line.expect("a line of the handshake").as_str() {
             "PING" => "+PONG\r\n".into(),
             "listening-port" | "psync2" | "rdb-channel" => "+OK\r\n".into(),
-            "version" | "history" | "INFO" => "-ERR unknown\r\n".into(),
+            "version" | "history" => "-ERR unknown\r\n".into(),
+            "INFO" => info_reply.into(),
             "CONFIG" if directives.is_empty() => "-NOPERM no\r\n".into(),
             "CONFIG" => encode(directives),
             "PSYNC" => break,
@@ -224,6 +229,26 @@ fn replicas_that_were_away_agree_with_a_replica_that_has_forgotten_the_directive
         check(&mut server.client(), "BF.INFO old CAPACITY => [:9]\nBF.INFO new CAPACITY => [:100]");
     }
     assert_eq!(replica.client().info("stats", "sync_partial_ok"), "1");
+}
+
+#[test]
+fn a_full_sync_replaces_the_rewind_if_redis_restarts_with_other_directives() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let replica = Server::start_with(OPTIONS);
+    check(&mut replica.client(), "SAVE");
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(&replica, &listener);
+    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    stream.write_all(encode("PING").as_bytes()).expect("send the stream");
+    wait_until("the PING has arrived", || replica.client().info("replication", "master_repl_offset") == "15");
+    drop(stream);
+    // Redis has saved its snapshot before the PING.
+    let (new_id, old_id) = ("b".repeat(40), "a".repeat(40));
+    let info = format!(
+        "master_replid:{new_id}\r\nmaster_replid2:{old_id}\r\nmaster_repl_offset:1\r\nsecond_repl_offset:2\r\n"
+    );
+    let _stream = answer_handshake_with_info(&listener, "bf-initial-size 8", &format!("${}\r\n{info}\r\n", info.len()));
+    wait_until("the rewind is refused", || replica.log().contains("A rewind is impossible, because the bf-*"));
 }
 
 #[test]
