@@ -56,7 +56,8 @@ fn check_history(history: &LogHistory, sequences: &BTreeMap<SlotId, u64>) -> Res
     })
 }
 
-/// Loads and sends each slot. Then waits until the receiver is dropped, so the keys do not yet count for `maxmemory`.
+/// Loads and sends each slot. Then waits until the receiver is dropped, because the end of the job makes the loaded
+/// keys count for `maxmemory`.
 fn send_slots(
     scratch: &Arc<Engine>,
     history: &LogHistory,

@@ -4,8 +4,8 @@
 //! them with the stream, and sends them to its own replicas.
 //! The effects of Cairn need no such values.
 //!
-//! The whole stream has one set of values. So if known values change, a partial sync drops the backlog, and a full sync
-//! replaces a rewind.
+//! The whole stream has one set of values. If known values change, the backlog is useless. So a partial sync drops it,
+//! and the server does not rewind.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -99,7 +99,8 @@ impl Engine {
         }
     }
 
-    /// Changes the write defaults of the present stream. Does nothing if there was a newer REPLICAOF.
+    /// Changes the write defaults of the present stream, and disconnects the replicas. If the old values were known, also
+    /// drops the backlog. Does nothing if there was a newer REPLICAOF.
     fn change_write_defaults(&self, generation: u64, new: Option<Arc<Config>>) {
         let Some(_exclusive_guard) = self.lock_for_generation(generation) else { return };
         let (role, stream) = (&self.replication.role, &self.feeds.replication_stream);
