@@ -157,9 +157,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // The order of libraries and functions is that of a hash table.
         (b"FUNCTION", Reply::Array(_), Reply::Array(_)) => deeply_sorted(tested) == deeply_sorted(oracle),
         (b"FUNCTION", Reply::Bulk(ours), Reply::Bulk(theirs)) => subcommand == b"DUMP" && ours.len() == theirs.len(),
-        // The oracle copies a carriage return of an argument into its error. Cairn writes a space.
-        (b"FUNCTION", Reply::Error(ours), Reply::Error(theirs)) if theirs.contains(&b'\r') => {
-            theirs.iter().map(|byte| if *byte == b'\r' { &b' ' } else { byte }).eq(ours)
+        // The oracle copies a line break of an argument into its error, which RESP forbids. Cairn writes a space.
+        (b"FUNCTION", Reply::Error(ours), Reply::Error(theirs)) if theirs.iter().any(|byte| b"\r\n".contains(byte)) => {
+            theirs.iter().map(|byte| if b"\r\n".contains(byte) { &b' ' } else { byte }).eq(ours)
         }
         // In a transaction, the oracle returns another error if there are replies before this one.
         (b"SCRIPT", Reply::Error(_), Reply::Error(theirs)) if subcommand == b"DEBUG" => {
