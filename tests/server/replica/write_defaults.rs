@@ -52,6 +52,16 @@ fn accept_as_redis_8(listener: &TcpListener, directives: &str, snapshot: Option<
     socket
 }
 
+/// Gives an empty server a full sync from a Redis with `bf-initial-size 9`. Returns the socket for the stream.
+fn follow_redis_8(replica: &Server, listener: &TcpListener) -> TcpStream {
+    check(&mut replica.client(), "SAVE");
+    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
+    follow_listener(replica, listener);
+    let stream = accept_as_redis_8(listener, "bf-initial-size 9", Some(&snapshot));
+    wait_for_link(&mut replica.client());
+    stream
+}
+
 #[test]
 fn the_stream_of_redis_8_uses_the_directives_of_its_source() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
@@ -110,11 +120,7 @@ fn the_backlog_keeps_the_directives_of_redis_through_promotions_and_restarts() {
     let directories = [DataDirectory::new(), DataDirectory::new(), DataDirectory::new()];
     let servers = directories.each_ref().map(|directory| Server::start_on(directory, OPTIONS));
     let (first, lagging) = (&servers[0], &servers[1..]);
-    check(&mut first.client(), "SAVE");
-    let snapshot = fs::read(first.path("dump.rdb")).expect("read the snapshot");
-    follow_listener(first, &listener);
-    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
-    wait_for_link(&mut first.client());
+    let mut stream = follow_redis_8(first, &listener);
     for server in lagging {
         follow(&mut server.client(), first);
         wait_for_link(&mut server.client());
@@ -179,11 +185,7 @@ fn a_chain_keeps_the_known_directives_while_the_same_primary_refuses_config_get(
 fn each_replica_uses_its_own_directives_if_a_new_primary_refuses_config_get() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let (replica, chained) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
-    check(&mut replica.client(), "SAVE");
-    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
-    follow_listener(&replica, &listener);
-    let stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
-    wait_for_link(&mut replica.client());
+    let stream = follow_redis_8(&replica, &listener);
     follow(&mut chained.client(), &replica);
     wait_for_link(&mut chained.client());
     drop(stream);
@@ -205,11 +207,7 @@ fn replicas_that_were_away_agree_with_a_replica_that_has_forgotten_the_directive
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let unreachable = TcpListener::bind("127.0.0.1:0").expect("listen");
     let [replica, early, late] = [(); 3].map(|()| Server::start_with(OPTIONS));
-    check(&mut replica.client(), "SAVE");
-    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
-    follow_listener(&replica, &listener);
-    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
-    wait_for_link(&mut replica.client());
+    let mut stream = follow_redis_8(&replica, &listener);
     for server in [&early, &late] {
         follow(&mut server.client(), &replica);
         wait_for_link(&mut server.client());
@@ -235,10 +233,7 @@ fn replicas_that_were_away_agree_with_a_replica_that_has_forgotten_the_directive
 fn a_full_sync_replaces_the_rewind_if_redis_restarts_with_other_directives() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let replica = Server::start_with(OPTIONS);
-    check(&mut replica.client(), "SAVE");
-    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
-    follow_listener(&replica, &listener);
-    let mut stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
+    let mut stream = follow_redis_8(&replica, &listener);
     stream.write_all(encode("PING").as_bytes()).expect("send the stream");
     wait_until("the PING has arrived", || replica.client().info("replication", "master_repl_offset") == "15");
     drop(stream);
@@ -255,11 +250,7 @@ fn a_full_sync_replaces_the_rewind_if_redis_restarts_with_other_directives() {
 fn psync_is_refused_if_the_directives_change_during_the_handshake() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let replica = Server::start_with(OPTIONS);
-    check(&mut replica.client(), "SAVE");
-    let snapshot = fs::read(replica.path("dump.rdb")).expect("read the snapshot");
-    follow_listener(&replica, &listener);
-    let stream = accept_as_redis_8(&listener, "bf-initial-size 9", Some(&snapshot));
-    wait_for_link(&mut replica.client());
+    let stream = follow_redis_8(&replica, &listener);
     let mut chained = replica.client();
     check(&mut chained, "REPLCONF listening-port 1\nREPLCONF write-defaults ?");
     drop(stream);
