@@ -95,8 +95,8 @@ fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
 
-/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects. Fails if the log has
-/// refused a write, and the transaction was undone.
+/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects. After an undo, stops
+/// and returns the error of the log.
 fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usize) -> Result<(), JournalError> {
     let (exec, changes_before, mut outcome) = (cx.command, cx.keyspace.changes, Ok(()));
     cx.in_exec = true;

@@ -1,10 +1,10 @@
 //! Undoes a transaction or script after the log has refused one of its writes.
 //!
-//! The size of some writes is known only when they run, so a full disk can refuse a write after earlier ones. The
-//! effects of the earlier writes are still pending, and their slots are still locked. So the log still has the old state,
-//! and no other client has seen the changes. The undo loads the changed slots from the log, and drops the effects.
+//! The size of some writes is known only when they run. So the disk can become full in the middle of a transaction.
+//! The effects of the earlier writes are still pending, and their slots are still locked. So the log still has the old
+//! state, and no other client has seen the changes. The undo loads the changed slots from the log, and drops the effects.
 //!
-//! Only the slots and the catalog are restored. For example, keyspace events have already been sent.
+//! The undo restores only the slots and the catalog. It cannot take back messages or keyspace events that were sent.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::base::key_slot::SlotId;
 use crate::engine::propagation::undo_source::UndoError;
 use crate::log::journal_health::JournalError;
 
-/// Undoes the running transaction or script if the log has refused one of its writes. Then returns the refusal.
+/// If the log has refused a write, undoes the running transaction or script and returns the error of the log.
 ///
 /// Returns `None` if nothing was undone. Commands from a primary are never undone: `copy_check` handles their failures.
 #[inline]

@@ -575,7 +575,7 @@ fn a_full_disk_splits_no_transaction_that_copies_a_large_key() {
         client.run("MULTI");
         lines.iter().for_each(|line| _ = client.run(line));
         let reply = client.run("EXEC");
-        // Only the refusal of the first write of a script does not abort the transaction.
+        // If the first write of a script is refused, EXEC goes on, and each later write fails.
         let is_script = lines[0].starts_with("EVAL");
         assert!(reply.is_error() || is_script && reply.items().iter().all(Reply::is_error), "{lines:?}: {reply:?}");
         check(&mut client, "ZCARD {a}large => :200\nDBSIZE => :2");

@@ -28,7 +28,7 @@ use crate::rdb::libraries;
 pub const FILE_NAME: &str = "functions";
 /// The start of the error reply if the file cannot be written.
 pub const WRITE_ERROR: &str = "MISCONF Errors writing to the file of functions and indexes: ";
-/// The catalog before a running transaction.
+/// Name of the file with a copy of the catalog, for an undo.
 const UNDO_FILE_NAME: &str = "functions.undo";
 /// First byte of a payload that is not finished.
 const UNFINISHED: u8 = 0;

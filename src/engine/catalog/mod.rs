@@ -90,7 +90,7 @@ fn lowercase(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// The catalog before a running transaction. While this exists, [`CatalogStore::committed`] returns that catalog.
+/// A copy of the catalog from before the running transaction. While it exists, [`CatalogStore::committed`] returns it.
 pub struct OldCatalog {
     catalog: Arc<Catalog>,
     file: Option<UndoFile>,

@@ -109,7 +109,7 @@ impl<'a> PendingEffects<'a> {
         self.collected.as_ref()?.old_catalog.as_ref()
     }
 
-    /// Returns the changed slots, each with its sequence number before the first pending effect.
+    /// Returns the sequence number that each changed slot had before the transaction.
     pub fn old_sequences(&self) -> BTreeMap<SlotId, u64> {
         let mut sequences = BTreeMap::new();
         for record in self.collected.iter().flat_map(|collected| collected.for_log.records()) {

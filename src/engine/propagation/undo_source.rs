@@ -1,4 +1,4 @@
-//! The interface that loads slots from the log again, to undo changes that exist only in memory.
+//! The interface through which an undo loads slots from the log.
 
 use std::collections::BTreeMap;
 use std::fmt;

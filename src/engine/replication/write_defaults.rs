@@ -4,8 +4,8 @@
 //! them with the stream, and sends them to its own replicas.
 //! The effects of Cairn need no such values.
 //!
-//! The whole stream has one set of values. If known values change, the backlog is useless. So a partial sync drops it,
-//! and the server does not rewind.
+//! The whole stream has one set of values. If known values change, replicas can no longer run the writes in the backlog.
+//! So the server drops its backlog in a partial sync, and asks for a full sync instead of a rewind.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
 //! The lock of scripts that are not [`Isolation::Parallel`](super::Isolation::Parallel). One of them runs at a time,
 //! beside all other commands.
 //!
-//! Such a script finds its slots while it runs. It cannot release a slot or start again, because an undo of its
-//! writes is slow and needs the log. So it waits for each further slot without a time limit. This wait always ends:
+//! Such a script finds its slots while it runs. It cannot release a slot or start again, because it may already have
+//! written. So it waits for each further slot without a time limit. This wait always ends:
 //!
 //! - A call takes this lock before its first slot. So a call that waits for this lock holds no slot.
 //! - Parallel scripts and other commands lock all their slots before they run. If they wait too long for a slot, they
