@@ -3,7 +3,7 @@
 use cairn_search::{Definitions, Dictionary, Item};
 
 use crate::base::{clock, random};
-use crate::engine::catalog::{CatalogStore, file};
+use crate::engine::catalog::{CatalogError, CatalogStore};
 use crate::execution::{CommandResult, Cx};
 use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
@@ -11,27 +11,34 @@ use crate::store::indexer::INDEXED_DB;
 use crate::types::features::Feature;
 
 /// Calls `work`, and counts one change of the data set. The log gets nothing, because each record belongs to a slot.
+/// Outside a transaction or script, the change is stored at once, unless the command has called [`store_with_keys`].
 pub(super) fn change_catalog<R>(
     cx: &mut Cx<'_>,
-    work: impl FnOnce(&CatalogStore) -> Result<R, String>,
+    work: impl FnOnce(&CatalogStore) -> Result<R, CatalogError>,
 ) -> Result<R, ReplyError> {
+    if cx.in_exec {
+        store_with_keys(cx);
+    }
     let engine = &cx.worker.engine;
     let pending = &mut cx.keyspace.pending_effects;
     // The file of the catalog changes before the replication stream does.
     let was_in_doubt = pending.set_position_in_doubt(true);
-    let may_be_undone = cx.in_exec && !cx.session.must_obey();
-    let kept = if may_be_undone { pending.keep_old_catalog(&engine.catalog, was_in_doubt) } else { Ok(()) };
-    let result = kept.and_then(|()| work(&engine.catalog)).map_err(|error| {
+    let result = work(&engine.catalog).map_err(|error| {
         pending.set_position_in_doubt(was_in_doubt);
-        if may_be_undone && error.starts_with(file::WRITE_ERROR) {
+        if matches!(error, CatalogError::Write(_)) && cx.in_exec && !cx.session.must_obey() {
             tracing::warn!("A write of a transaction or script has failed: {error}");
             pending.refuse(JournalError::Catalog);
         }
-        ReplyError::Bytes(error.into_bytes())
+        ReplyError::Bytes(error.to_string().into_bytes())
     })?;
     engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     cx.worker.stats.dirty.add(1);
     Ok(result)
+}
+
+/// Makes the next changes of the catalog and the changes of keys one transaction on the disk.
+pub(super) fn store_with_keys(cx: &mut Cx<'_>) {
+    cx.keyspace.pending_effects.include_catalog(&cx.worker.engine.catalog);
 }
 
 /// Like [`change_catalog`], for the definitions of indexes. Also starts to build the new indexes.

@@ -35,11 +35,11 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.reply.null_array();
         return Ok(());
     }
-    let (db, lacks_database) = (cx.session.db, cx.session.lacks_database);
+    let db = cx.session.db;
     if let Err(refusal) = run_queue(cx, transaction, request_log_bytes) {
         cx.session.select(db);
         // EXEC replies with an error now. So cancel the delayed reply of a command such as DEBUG RELOAD.
-        (cx.session.lacks_database, cx.session.blocked_on) = (lacks_database, None);
+        cx.session.blocked_on = None;
         return Err(ReplyError::discarded_transaction(&effects::log_stopped_error(cx, refusal)));
     }
     if !cx.keyspace.pending_effects.is_empty() {

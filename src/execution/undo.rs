@@ -27,7 +27,8 @@ fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let pending = &cx.keyspace.pending_effects;
     let sequences = pending.old_sequences();
     // A script may handle the refusal of its first write itself, as in Redis.
-    let is_first_of_script = sequences.is_empty() && pending.old_catalog().is_none() && cx.command.has(RUNS_SCRIPT);
+    let has_changed_catalog = pending.includes_catalog() && cx.engine().catalog.has_uncommitted_changes();
+    let is_first_of_script = sequences.is_empty() && !has_changed_catalog && cx.command.has(RUNS_SCRIPT);
     if is_first_of_script || refusal == JournalError::Failed || cx.session.must_obey() {
         return false;
     }
@@ -44,9 +45,9 @@ fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoErr
     let engine = cx.engine();
     let log = engine.feeds.undo_source.get().and_then(|log| log.upgrade()).ok_or(UndoError::IncompleteLog)?;
     let loaded = log.reload_slots(&sequences)?;
-    let restored = cx.keyspace.pending_effects.old_catalog().map(|old| engine.catalog.restore(old));
-    let has_restored_catalog = restored.transpose().map_err(UndoError::System)?.is_some();
-    if has_restored_catalog {
+    let includes_catalog = cx.keyspace.pending_effects.includes_catalog();
+    if includes_catalog {
+        engine.catalog.undo();
         engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     }
     cx.keyspace.pending_effects.discard();
@@ -62,7 +63,7 @@ fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoErr
         cx.keyspace.replace_slot(id, dbs);
         cx.keyspace.slots.slot(id).set_sequence(sequence);
     }
-    if has_restored_catalog {
+    if includes_catalog {
         engine.indexes.follow_catalog();
     }
     Ok(())

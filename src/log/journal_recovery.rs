@@ -128,6 +128,15 @@ pub struct RecoveredJournal {
     pub bytes: u64,
 }
 
+impl RecoveredJournal {
+    /// Returns the last sequence number of a slot, whose slot log ends at `checkpointed`. Damaged records are missing
+    /// in the index and may be the newest, so their count is added.
+    pub fn last_sequence(&self, slot: SlotId, checkpointed: u64) -> u64 {
+        let in_journal = self.index.records(slot).map(|record| record.header.sequence).max().unwrap_or(0);
+        in_journal.max(checkpointed) + self.damaged_slots.iter().filter(|damage| damage.slot == slot).count() as u64
+    }
+}
+
 /// A segment that recovery has truncated. In [`RecoveryMode::Check`], a segment that recovery would truncate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Truncation {

@@ -64,10 +64,12 @@ struct PlannedFailure {
 #[derive(Clone)]
 pub(crate) struct SimulatedDisk(Arc<DiskShared>);
 
+type Observer = Box<dyn Fn(&str) + Send + Sync>;
+
 struct DiskShared {
     file_bytes_max: usize,
     state: Mutex<DiskState>,
-    observer: OnceLock<fn(&str)>,
+    observer: OnceLock<Observer>,
 }
 
 struct DiskState {
@@ -215,8 +217,8 @@ impl SimulatedDisk {
 
     /// Calls `observer` with the name of a file before this file is created, changed or synced, and after it is renamed
     /// or removed. The disk is not locked meanwhile.
-    pub(crate) fn set_observer(&self, observer: fn(&str)) {
-        assert!(self.0.observer.set(observer).is_ok(), "a disk has one observer");
+    pub(crate) fn set_observer(&self, observer: impl Fn(&str) + Send + Sync + 'static) {
+        assert!(self.0.observer.set(Box::new(observer)).is_ok(), "a disk has one observer");
     }
 
     fn notify_observer(&self, name: &str) {

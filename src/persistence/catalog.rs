@@ -6,12 +6,24 @@ use cairn_search::Definitions;
 
 use super::log_directory::LockedDirectory;
 use crate::engine::Engine;
+use crate::engine::catalog::transaction::{self, LastSequence};
 use crate::engine::catalog::{Catalog, file};
 use crate::engine::script::Library;
 use crate::log::storage::Storage;
 
-/// Loads the catalog in the directory of a log. From now on, its changes are saved there. Must be called before the log
-/// is opened, because a manifest of the current version requires the file `functions`.
+/// Like [`load_all`], for an existing log whose journal is recovered. First ends an interrupted transaction.
+pub(super) fn recover(
+    engine: &Engine,
+    directory: &LockedDirectory,
+    last_sequence: LastSequence<'_>,
+) -> Result<(), String> {
+    transaction::recover(&*directory.storage, last_sequence)
+        .map_err(|error| format!("{}: {}: {error}", directory.path.display(), file::FILE_NAME))?;
+    load_all(engine, directory)
+}
+
+/// Loads the catalog in the directory of a log. From now on, its changes are saved there. Must be called before a
+/// manifest is written, because a manifest of the current version requires the file `functions`.
 pub fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> {
     let failed = |error: String| format!("{}: {error}", directory.path.display());
     for item in file::read(&*directory.storage).map_err(failed)? {
@@ -22,16 +34,17 @@ pub fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), Stri
 
 /// Sets the directory where changes of the catalog are saved. `None` means that they are not saved.
 pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
-    engine.catalog.set_storage(storage)
+    engine.catalog.set_storage(storage).map_err(|error| error.to_string())
 }
 
 /// Loads a library or the definition of an index. Replaces an existing one with the same name.
 pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
-    if Definitions::is_stored_form(item) {
+    let loaded = if Definitions::is_stored_form(item) {
         engine.catalog.update(|catalog| load_index(catalog, item))
     } else {
         engine.catalog.insert(compile(engine, item)?, true)
-    }
+    };
+    loaded.map_err(|error| error.to_string())
 }
 
 /// Returns the catalog with these items. The catalog of the server does not change.

@@ -50,7 +50,7 @@ const FILE_NAME_STARTS: [&str; 13] = [
     "spare",
     "stream-positions",
 ];
-const ENDINGS: [&str; 5] = ["", ".new", ".old", ".undo", "-marks"];
+const ENDINGS: [&str; 6] = ["", ".new", ".old", ".pending", ".pending.new", "-marks"];
 
 /// A directory that is locked by this process.
 #[derive(Clone)]

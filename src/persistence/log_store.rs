@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
-use super::slot_loader;
 use super::slot_log_totals::{CountInputs, SlotLogTotals};
+use super::{catalog, slot_loader};
 use crate::base::clock;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -120,8 +120,8 @@ impl LiveKeyCounter for KeyspaceKeyCounter {
 }
 
 impl LogStore {
-    /// Opens the log in `directory`, and creates it if there is none. Loads its data into the keyspace of the engine.
-    /// If the log has data, the keyspace must be empty.
+    /// Opens the log in `directory`, and creates it if there is none. Loads its keys and its catalog into the engine,
+    /// which must be empty then. For a new log, the caller must first store the catalog in the directory.
     pub fn open(directory: &LockedDirectory, engine: &Arc<Engine>, options: &LogOptions) -> Result<LogStore, String> {
         LogStore::open_with(directory, engine, options, JournalStart::AtOnce)
     }
@@ -150,6 +150,8 @@ impl LogStore {
             return Err(failed(&"the journal ends within a record, and aof-load-truncated is off"));
         }
         if !opened.is_new {
+            let last_sequence = |slot| recovered.last_sequence(slot, version.slot_log(slot).last_sequence);
+            catalog::recover(engine, directory, &last_sequence)?;
             engine.persistence.begin_loading(bytes_to_load(&version, &recovered));
         }
         let refused = |slot: SlotId| {

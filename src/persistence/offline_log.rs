@@ -136,6 +136,16 @@ pub fn lenient_config() -> Config {
     Config { databases: u32::from(u16::MAX), ..Config::default() }
 }
 
+/// Returns the last sequence number of a slot. If the journal cannot be read, only the slot log counts.
+fn last_sequence(
+    version: &TablespaceVersion,
+    journal: &Result<RecoveredJournal, JournalRecoveryError>,
+    slot: SlotId,
+) -> u64 {
+    let checkpointed = version.slot_log(slot).last_sequence;
+    journal.as_ref().map_or(checkpointed, |journal| journal.last_sequence(slot, checkpointed))
+}
+
 impl OfflineLog {
     /// Opens the log in the directory `path`.
     pub fn open(path: &Path, mode: RecoveryMode) -> Result<OfflineLog, OfflineLogError> {
@@ -158,14 +168,9 @@ impl OfflineLog {
             &|slot| version.slot_log(slot).last_sequence,
             mode,
         );
-        Ok(OfflineLog {
-            version,
-            journal,
-            functions: catalog::file::read(&disk),
-            empty_index: SlotIndex::build(&[], &mut || ()),
-            disk,
-            _lock: lock,
-        })
+        let empty_index = SlotIndex::build(&[], &mut || ());
+        let functions = catalog::transaction::read_recovered(&disk, &|slot| last_sequence(&version, &journal, slot));
+        Ok(OfflineLog { version, journal, functions, empty_index, disk, _lock: lock })
     }
 
     /// Returns the index of the journal records. It is empty if the journal cannot be read.
@@ -215,11 +220,8 @@ impl OfflineLog {
         self.disk.sync_directory()?;
         let mut logs: BTreeMap<SlotId, Arc<SlotLog>> = manifest.slots.into_iter().collect();
         for slot in slots {
-            // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them
-            // all. Damaged records are missing in the index and may be the newest, so add their count.
-            let in_journal = self.index().records(slot).map(|record| record.header.sequence).max().unwrap_or(0);
-            let damaged_records = self.journal_damages().filter(|damage| damage.slot == slot).count() as u64;
-            let last_sequence = in_journal.max(self.version.slot_log(slot).last_sequence) + damaged_records;
+            // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them all.
+            let last_sequence = last_sequence(&self.version, &self.journal, slot);
             logs.insert(slot, Arc::new(SlotLog { last_sequence, ..SlotLog::default() }));
         }
         let logs = logs.iter().map(|(slot, log)| (*slot, &**log));

@@ -221,7 +221,9 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
-        catalog::load_all(&self.engine, &locked)?;
+        if is_fresh {
+            catalog::load_all(&self.engine, &locked)?;
+        }
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));

@@ -5,6 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use cairn::base::key_slot::SlotId;
+use cairn::log::journal_recovery::RecoveryMode;
+use cairn::persistence::offline_log::OfflineLog;
+
 use crate::replication::wait_for_link;
 use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, wait_until};
 use crate::tool::{Directory, cairn};
@@ -25,6 +29,14 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
 }
 
+/// Copies the files of a fixture to the log of the data directory `data`.
+fn copy_log(name: &str, directory: &Directory) {
+    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+    for file in fs::read_dir(fixture(name)).unwrap().map(|entry| entry.unwrap()) {
+        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+    }
+}
+
 fn assert_has_sample(server: &Server) {
     let conversation = r#"
         FT._LIST                                              => [+products +users]
@@ -41,10 +53,7 @@ fn the_stored_forms_of_definitions_are_read() {
     fs::copy(fixture("search-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
     assert_has_sample(&Server::start_on(&snapshot, &[]));
     let directory = Directory::new();
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixture("search-v1/cairn-log")).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
+    copy_log("search-v1/cairn-log", &directory);
     assert_has_sample(&directory.serve("data", &[]));
     fs::create_dir(directory.path("exported")).unwrap();
     let export = ["export", &directory.text("data"), "--rdb", &directory.text("exported/dump.rdb")];
@@ -84,10 +93,7 @@ fn stored_suggestions_shapes_and_removed_indexes_are_read() {
     let (snapshot, directory) = (DataDirectory::new(), Directory::new());
     fs::copy(fixture("search-options-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
     check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixture("search-options-v1")).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
+    copy_log("search-options-v1", &directory);
     check(&mut directory.serve("data", &[]).client(), conversation);
     let entry = fs::read(fixture("search-options-v1/removed-indexes")).unwrap();
     assert!(entry.windows(4).any(|bytes| bytes == b"gone"));
@@ -108,6 +114,63 @@ fn a_restore_brings_back_the_indexes_that_were_removed_later() {
     drop(server);
     cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("earlier")]).expect(0, "");
     assert_has_sample(&directory.serve("earlier", &[]));
+}
+
+#[test]
+fn a_restore_to_the_last_millisecond_before_a_flush_has_the_indexes() {
+    let directory = Directory::new();
+    let server = directory.serve("data", &["--log-retention", "3600"]);
+    check(&mut server.client(), &format!("{SAMPLE}\nMULTI\nFLUSHALL\nDEBUG SLEEP 0.02\nEXEC"));
+    drop(server);
+    let log = OfflineLog::open(&directory.path("data/cairn-log"), RecoveryMode::Check).unwrap();
+    let mut buffer = Vec::new();
+    let flush = log.slot_history(SlotId::of_key(b"p:1"), &mut buffer).unwrap().last().unwrap().unwrap();
+    let restore = |name: &str, moment_ms: u64| {
+        let moment = format!("{}.{:03}", moment_ms / 1000, moment_ms % 1000);
+        cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text(name)]).expect(0, "");
+        directory.serve(name, &[])
+    };
+    assert_has_sample(&restore("before", flush.header.time_ms - 1));
+    check(&mut restore("after", flush.header.time_ms).client(), "FT._LIST => []\nDBSIZE => :0");
+}
+
+#[test]
+fn a_kill_in_a_transaction_keeps_none_of_its_changes_of_indexes_and_functions() {
+    let data = DataDirectory::new();
+    // The BUSY error shows that the transaction has reached its script.
+    let mut server = Server::start_on(&data, &["--busy-reply-threshold", "10"]);
+    let (mut client, mut other) = (server.client(), server.client());
+    let load = |name| {
+        format!("FUNCTION LOAD \"#!lua name={name}\\nredis.register_function('{name}', function() return 1 end)\"")
+    };
+    check(&mut client, &format!("{SAMPLE}\n{}\nMULTI\n{}\nFUNCTION DELETE old\nFLUSHALL", load("old"), load("new")));
+    check(&mut client, "FT.CREATE new SCHEMA a TAG\nEVAL \"while true do end\" 0");
+    client.send_line("EXEC");
+    wait_until("the script runs", || matches!(other.run("PING"), Reply::Error(_)));
+    server.kill();
+    let server = Server::start_on(&data, &[]);
+    assert_has_sample(&server);
+    check(&mut server.client(), "FCALL old 0 => :1\nFCALL new 0 => contains \"Function not found\"");
+    assert_eq!(data.log_files("functions"), [data.path("cairn-log/functions")]);
+}
+
+/// The slot of `p:1` has one record in the fixture.
+#[test]
+fn the_catalog_of_an_interrupted_commit_counts_if_the_log_has_its_record() {
+    for (sequence, indexes) in [("0000000000000001", "[+i]"), ("0000000000000002", "[+products +users]")] {
+        let directory = Directory::new();
+        copy_log("search-v1/cairn-log", &directory);
+        let slot = SlotId::of_key(b"p:1").number();
+        let prepared = directory.path(&format!("data/cairn-log/functions-{slot:04x}{sequence}"));
+        fs::copy(fixture("search-cluster-v1/functions"), &prepared).unwrap();
+        let moment = crate::backup::moment();
+        cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("copy")]).expect(0, "");
+        // The first start appends record 2. The second one must not take it for the record of the transaction.
+        for name in ["copy", "data", "data"] {
+            check(&mut directory.serve(name, &[]).client(), &format!("FT._LIST => {indexes}\nHINCRBY p:1 price 1"));
+        }
+        assert!(!prepared.exists());
+    }
 }
 
 #[test]

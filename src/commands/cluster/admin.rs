@@ -73,7 +73,7 @@ fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
     });
     // The keys are gone, so the replication must end, even after an error.
     cx.engine().become_primary();
-    removed.map_err(|error| ReplyError::Bytes(error.into_bytes()))
+    removed.map_err(|error| ReplyError::Bytes(error.to_string().into_bytes()))
 }
 
 /// CLUSTER REPLICATE (node-id | NO ONE)

@@ -4,7 +4,7 @@ use super::script_command::is_flush_mode;
 use crate::base::glob;
 use crate::commands::catalog::change_catalog;
 use crate::commands::server::command::write_help;
-use crate::engine::catalog::{Catalog, CatalogStore};
+use crate::engine::catalog::{Catalog, CatalogError, CatalogStore};
 use crate::engine::script::flags;
 use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
@@ -25,7 +25,7 @@ fn to_reply_error(error: String) -> ReplyError {
 fn change_libraries<R>(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
-    work: impl FnOnce(&CatalogStore) -> Result<R, String>,
+    work: impl FnOnce(&CatalogStore) -> Result<R, CatalogError>,
 ) -> Result<R, ReplyError> {
     let result = change_catalog(cx, work)?;
     script_engine(cx)?.after_removal(CodeKind::Library);

@@ -13,11 +13,11 @@ use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::base::{clock, random};
-use crate::commands::catalog::{change_indexes, merge_indexes};
+use crate::commands::catalog::{change_indexes, merge_indexes, store_with_keys};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::{Effect, del_effect_bytes};
 use crate::execution::acl_check::AllowedKeys;
-use crate::execution::effects::{log_stopped_error, reserve_log_space};
+use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::indexer::INDEXED_DB;
@@ -126,7 +126,10 @@ fn run(
         if plan.changes.iter().any(|(_, item)| item.as_ref().is_some_and(Item::needs_redis_8)) {
             engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
         }
-        plan.purged.iter().try_for_each(|name| remove_keys(cx, args, name, u64::MAX))?;
+        if let Some(name) = &plan.purged {
+            remove_keys(cx, args, name, u64::MAX)?;
+            store_with_keys(cx);
+        }
         if layout.is_some() {
             merge_indexes(
                 cx,
@@ -393,6 +396,5 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8], last_id:
             cx.keyspace.add_effect(SlotId::of_key(key), INDEXED_DB, &[b"DEL", key]);
         }
     }
-    // The log gets the removals before the catalog changes. So after a crash, the user can repeat the command.
-    if cx.in_exec { Ok(()) } else { cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error)) }
+    Ok(())
 }

@@ -21,101 +21,106 @@ use cairn_search::{Definitions, Item, ItemName};
 
 use super::Catalog;
 use crate::engine::script::flags;
+use crate::log::journal_health::JournalError;
 use crate::log::manifest;
 use crate::log::storage::{Storage, StorageFile};
 use crate::rdb::libraries;
 
 pub const FILE_NAME: &str = "functions";
-/// The start of the error reply if the file cannot be written.
-pub const WRITE_ERROR: &str = "MISCONF Errors writing to the file of functions and indexes: ";
-/// Name of the file with a copy of the catalog, for an undo.
-const UNDO_FILE_NAME: &str = "functions.undo";
+/// The file that gets the changes of a running transaction.
+pub(super) const PENDING_FILE_NAME: &str = "functions.pending";
 /// First byte of a payload that is not finished.
 const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
+/// Progress of a transaction that includes the catalog, see [`super::transaction`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// No transaction runs. Changes go to [`FILE_NAME`].
+    Idle,
+    /// The transaction has not changed the catalog yet.
+    Begun,
+    /// [`PENDING_FILE_NAME`] has the catalog with the changes of the transaction.
+    Written,
+    /// A commit has failed. The next start decides which file counts, so no file may change until then.
+    InDoubt,
+}
+
 /// The catalog file of a running server.
 pub struct CatalogFile {
     pub(super) storage: Arc<dyn Storage>,
+    pub(super) stage: Stage,
     file: Arc<dyn StorageFile>,
     end: u64,
     /// If the file has at least this size, the next change writes a new file.
     rewrite_at: u64,
 }
 
-/// A copy of the catalog file. Dropping it removes the copy.
-pub(super) struct UndoFile {
-    storage: Arc<dyn Storage>,
-    file: Arc<dyn StorageFile>,
-}
-
-impl Drop for UndoFile {
-    fn drop(&mut self) {
-        // After an undo, the removal fails, because `restore` has renamed the file.
-        let _ = self.storage.remove(UNDO_FILE_NAME);
-    }
-}
-
 impl CatalogFile {
     /// Stores the catalog in the directory of a log. Writes nothing if the file already has this catalog.
-    pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> Result<CatalogFile, String> {
-        // Only a crash leaves this file behind.
-        let _ = storage.remove(UNDO_FILE_NAME);
+    pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> io::Result<CatalogFile> {
         // On a full disk the server must still start. So the file is only written if its content changes.
         if let Ok(bytes) = read_file(&**storage, FILE_NAME)
             && let Ok((codes, end)) = decode(&bytes)
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
-            let catalog_file = CatalogFile::open(storage, end as u64)?;
+            let catalog_file = CatalogFile::open(storage, Stage::Idle, FILE_NAME, end as u64)?;
             if bytes.len() > end {
-                catalog_file.file.set_len(end as u64).map_err(failed)?;
+                catalog_file.file.set_len(end as u64)?;
             }
             return Ok(catalog_file);
         }
-        CatalogFile::open(storage, write(set.items(), storage)?)
+        CatalogFile::open(storage, Stage::Idle, FILE_NAME, write(set.items(), storage, FILE_NAME)?)
     }
 
-    fn open(storage: &Arc<dyn Storage>, end: u64) -> Result<CatalogFile, String> {
-        let file = storage.open(FILE_NAME).map_err(failed)?;
-        Ok(CatalogFile { storage: storage.clone(), file, end, rewrite_at: SMALL_FILE_BYTES.max(2 * end) })
+    fn open(storage: &Arc<dyn Storage>, stage: Stage, name: &str, end: u64) -> io::Result<CatalogFile> {
+        let (file, rewrite_at) = (storage.open(name)?, SMALL_FILE_BYTES.max(2 * end));
+        Ok(CatalogFile { storage: storage.clone(), stage, file, end, rewrite_at })
+    }
+
+    /// Sends the next changes to the pending file.
+    pub(super) fn begin(&mut self) {
+        if self.stage == Stage::Idle {
+            (self.stage, self.rewrite_at) = (Stage::Begun, 0);
+        }
+    }
+
+    /// Refuses all further changes, see [`Stage::InDoubt`].
+    pub(super) fn set_in_doubt(&mut self) {
+        (self.stage, self.rewrite_at) = (Stage::InDoubt, 0);
+    }
+
+    /// Ends a transaction without its changes.
+    pub(super) fn discard(&mut self) {
+        if self.stage == Stage::Written {
+            // If this fails, the next transaction replaces the file, or the next start removes it.
+            let _ = self.storage.remove(PENDING_FILE_NAME);
+        }
+        if self.stage != Stage::InDoubt {
+            (self.stage, self.rewrite_at) = (Stage::Idle, 0);
+        }
     }
 
     /// Replaces all items.
-    pub fn replace(&mut self, set: &Catalog) -> Result<(), String> {
-        self.rewrite(set.items())
-    }
-
-    /// Writes a copy of the catalog, so that [`CatalogFile::restore`] needs no disk space. Does not sync it.
-    pub(super) fn write_undo_file(&self, set: &Catalog) -> Result<UndoFile, String> {
-        let file = self.storage.create(UNDO_FILE_NAME).map_err(failed)?;
-        let undo_file = UndoFile { storage: self.storage.clone(), file };
-        undo_file.file.write_at(&libraries::encode(set.items(), false), 0).map_err(failed)?;
-        Ok(undo_file)
-    }
-
-    /// Replaces the file by the copy.
-    pub(super) fn restore(&mut self, copy: &UndoFile) -> Result<(), String> {
-        self.rewrite_at = 0;
-        let end = copy.file.len().map_err(failed)?;
-        publish(&*self.storage, &*copy.file, UNDO_FILE_NAME, FILE_NAME).map_err(failed)?;
-        *self = CatalogFile::open(&self.storage, end)?;
-        Ok(())
-    }
-
-    fn rewrite<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
+    pub fn replace<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
+        let (stage, name) = match self.stage {
+            Stage::Idle => (Stage::Idle, FILE_NAME),
+            Stage::Begun | Stage::Written => (Stage::Written, PENDING_FILE_NAME),
+            Stage::InDoubt => return Err(io::Error::other(JournalError::Failed.to_string())),
+        };
         // After an error, `file` may have lost its name. So the next change must write a new file, too.
         self.rewrite_at = 0;
-        *self = CatalogFile::open(&self.storage, write(codes, &self.storage)?)?;
+        *self = CatalogFile::open(&self.storage, stage, name, write(codes, &self.storage, name)?)?;
         Ok(())
     }
 
     /// Adds a library. `set` must match the current content of the file.
-    pub fn add(&mut self, code: &[u8], set: &Catalog) -> Result<(), String> {
+    pub fn add(&mut self, code: &[u8], set: &Catalog) -> io::Result<()> {
         if set.libraries().len() == 0 || self.end >= self.rewrite_at {
             // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
             // like a valid file without libraries.
-            return self.rewrite(set.items().chain([code]));
+            return self.replace(set.items().chain([code]));
         }
         let mut payload = libraries::encode([code].into_iter(), false);
         let first = std::mem::replace(&mut payload[0], UNFINISHED);
@@ -128,36 +133,31 @@ impl CatalogFile {
         if let Err(error) = written {
             // The content of the file is unknown now. So the next change writes a new file.
             self.rewrite_at = 0;
-            return Err(failed(error));
+            return Err(error);
         }
         self.end += payload.len() as u64;
         Ok(())
     }
 }
 
-fn failed(error: io::Error) -> String {
-    format!("{WRITE_ERROR}{error}")
-}
-
 /// Writes a new file with these items and waits until it is on the disk. Returns its size.
-pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> Result<u64, String> {
+pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>, name: &str) -> io::Result<u64> {
     // The payload is not compressed, because compression takes much longer than writing.
     let payload = libraries::encode(codes, false);
-    replace_file(storage, FILE_NAME, &payload).map(|()| payload.len() as u64).map_err(failed)
+    replace_file(storage, name, &payload).map(|()| payload.len() as u64)
 }
 
 pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
-    let written = file.write_at(bytes, 0).and_then(|()| publish(&**storage, &*file, &new_name, name));
+    let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| rename(&**storage, &new_name, name));
     // An incomplete file would keep the last free space of a full disk.
     written.inspect_err(|_| _ = storage.remove(&new_name))
 }
 
-/// Gives a written file its final name, and waits until both are on the disk.
-fn publish(storage: &dyn Storage, file: &dyn StorageFile, temporary_name: &str, name: &str) -> io::Result<()> {
-    file.sync()?;
-    storage.rename(temporary_name, name)?;
+/// Renames a file, and waits until the new name is on the disk.
+pub(super) fn rename(storage: &dyn Storage, from: &str, to: &str) -> io::Result<()> {
+    storage.rename(from, to)?;
     storage.sync_directory()
 }
 
@@ -205,10 +205,14 @@ pub fn read(storage: &dyn Storage) -> Result<Vec<Vec<u8>>, String> {
             false => Ok(Vec::new()),
         };
     }
-    let bytes = read_file(storage, FILE_NAME).map_err(failed)?;
+    read_items(storage, FILE_NAME)
+}
+
+pub(super) fn read_items(storage: &dyn Storage, name: &str) -> Result<Vec<Vec<u8>>, String> {
+    let bytes = read_file(storage, name).map_err(|error| format!("{name}: {error}"))?;
     match decode(&bytes) {
         Ok((codes, _)) => Ok(codes),
-        Err(_) => Err(format!("{FILE_NAME}: the file of functions is damaged")),
+        Err(_) => Err(format!("{name}: the file of functions is damaged")),
     }
 }
 

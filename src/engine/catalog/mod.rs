@@ -7,17 +7,23 @@
 
 pub mod file;
 pub mod removed;
+pub mod transaction;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::{fmt, io};
 
 use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::file::{CatalogFile, UndoFile};
+use self::file::{CatalogFile, Stage};
 use super::script::{Function, Library};
+use crate::base::clock;
 use crate::log::storage::Storage;
+
+/// The start of the error reply if the file cannot be written.
+pub const WRITE_ERROR: &str = "MISCONF Errors writing to the file of functions and indexes: ";
 
 /// The libraries and the definitions of indexes. Function names are unique, ignoring case. A clone shares the contents.
 #[derive(Clone, Debug, Default)]
@@ -90,10 +96,21 @@ fn lowercase(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// A copy of the catalog from before the running transaction. While it exists, [`CatalogStore::committed`] returns it.
-pub struct OldCatalog {
-    catalog: Arc<Catalog>,
-    file: Option<UndoFile>,
+/// Reason why the catalog has not changed. Its text is the error reply.
+#[derive(Debug)]
+pub enum CatalogError {
+    /// The change is not possible, for example because a name is in use.
+    Invalid(String),
+    Write(io::Error),
+}
+
+impl fmt::Display for CatalogError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CatalogError::Invalid(reply) => formatter.write_str(reply),
+            CatalogError::Write(error) => write!(formatter, "{WRITE_ERROR}{error}"),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -101,36 +118,13 @@ pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
     file: Mutex<Option<CatalogFile>>,
-    /// The catalog before the running transaction. Empty after the [`OldCatalog`] is dropped.
-    before_transaction: Mutex<Weak<Catalog>>,
+    /// The catalog before the running [`transaction`], if there is one.
+    before_transaction: Mutex<Option<Arc<Catalog>>>,
 }
 
 impl CatalogStore {
     pub fn current(&self) -> Arc<Catalog> {
         self.current.read().clone()
-    }
-
-    /// Keeps a copy of the catalog for [`CatalogStore::restore`]. Fails if the disk has no space for the copy.
-    pub fn keep_for_undo(&self) -> Result<OldCatalog, String> {
-        let catalog = Arc::new((*self.current()).clone());
-        let file = self.file.lock().as_ref().map(|file| file.write_undo_file(&catalog)).transpose()?;
-        *self.before_transaction.lock() = Arc::downgrade(&catalog);
-        Ok(OldCatalog { catalog, file })
-    }
-
-    /// Returns the catalog without the changes of a running transaction. Other shards must not get these changes,
-    /// because the transaction can still be undone.
-    pub fn committed(&self) -> Catalog {
-        let before = self.before_transaction.lock();
-        (*before.upgrade().unwrap_or_else(|| self.current())).clone()
-    }
-
-    /// Restores the old catalog. If this fails, the changes of the transaction stay.
-    pub fn restore(&self, old: &OldCatalog) -> Result<(), String> {
-        let mut file = self.file.lock();
-        file.as_mut().zip(old.file.as_ref()).map_or(Ok(()), |(file, copy)| file.restore(copy))?;
-        *self.current.write() = Arc::new((*old.catalog).clone());
-        Ok(())
     }
 
     /// Returns the catalog for a restore to the Unix time `moment_ms`.
@@ -152,34 +146,35 @@ impl CatalogStore {
 
     /// Adds a library. Fails if a library with the same name exists and `replaces` is false. If there is a file,
     /// returns only after the library is on the disk.
-    pub fn insert(&self, library: Library, replaces: bool) -> Result<(), String> {
+    pub fn insert(&self, library: Library, replaces: bool) -> Result<(), CatalogError> {
         let mut file = self.file.lock();
         {
             let set = self.current.read();
             if !replaces && set.library(&library.code.name).is_some() {
-                return Err(format!("ERR Library '{}' already exists", library.code.name));
+                return Err(CatalogError::Invalid(format!("ERR Library '{}' already exists", library.code.name)));
             }
-            set.check(&library)?;
+            set.check(&library).map_err(CatalogError::Invalid)?;
             if let Some(file) = &mut *file {
-                file.add(&library.code.code, &set)?;
+                file.add(&library.code.code, &set).map_err(CatalogError::Write)?;
             }
         }
-        Arc::make_mut(&mut self.current.write()).insert(library)
+        Arc::make_mut(&mut self.current.write()).insert(library).map_err(CatalogError::Invalid)
     }
 
     /// Changes the catalog. If `change` returns an error, it must not have changed anything. If there is a
     /// file, the change becomes visible only when it is on the disk.
-    pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, String> {
+    pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, CatalogError> {
         let mut file = self.file.lock();
         let Some(file) = &mut *file else {
-            return change(Arc::make_mut(&mut self.current.write()));
+            return change(Arc::make_mut(&mut self.current.write())).map_err(CatalogError::Invalid);
         };
         let mut set = (*self.current()).clone();
-        let result = change(&mut set)?;
-        if let Err(error) = removed::note(&file.storage, &self.current().indexes, &set.indexes) {
-            tracing::warn!("A restore to an earlier time will lack the removed indexes: {error}");
+        let result = change(&mut set).map_err(CatalogError::Invalid)?;
+        // A transaction notes its removals at its commit.
+        if file.stage == Stage::Idle {
+            removed::note(&file.storage, &self.current().indexes, &set.indexes, clock::unix_ms());
         }
-        file.replace(&set)?;
+        file.replace(set.items()).map_err(CatalogError::Write)?;
         *self.current.write() = Arc::new(set);
         Ok(result)
     }
@@ -192,49 +187,12 @@ impl CatalogStore {
     }
 
     /// Stores the catalog in the directory of a log from now on. `None` means that it is not stored.
-    pub fn set_storage(&self, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
+    pub fn set_storage(&self, storage: Option<&Arc<dyn Storage>>) -> Result<(), CatalogError> {
         let mut file = self.file.lock();
-        *file = storage.map(|storage| CatalogFile::create(storage, &self.current())).transpose()?;
+        *file = storage
+            .map(|storage| CatalogFile::create(storage, &self.current()))
+            .transpose()
+            .map_err(CatalogError::Write)?;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cairn_search::{Dictionary, Item};
-
-    use super::*;
-    use crate::log::simulated_disk::SimulatedDisk;
-
-    /// Returns a store with a file and one dictionary, its disk, and its state before the dictionary.
-    fn changed_store() -> (CatalogStore, SimulatedDisk, OldCatalog) {
-        let (store, disk) = (CatalogStore::default(), SimulatedDisk::new(1, 1 << 20));
-        store.set_storage(Some(&(Arc::new(disk.clone()) as _))).unwrap();
-        let old = store.keep_for_undo().unwrap();
-        let item = Item::Dictionary(Dictionary { name: b"name".into(), words: [b"word".into()].into() });
-        let add = |catalog: &mut Catalog| {
-            catalog.indexes.apply([(item.name(), Some(item))]);
-            Ok(())
-        };
-        store.update(add).unwrap();
-        (store, disk, old)
-    }
-
-    #[test]
-    fn a_change_is_committed_when_it_can_no_longer_be_undone() {
-        let (store, disk, old) = changed_store();
-        assert_eq!((store.current().items().count(), store.committed().items().count()), (1, 0));
-        drop(old);
-        assert_eq!(store.committed().items().count(), 1);
-        assert_eq!(disk.file_names().unwrap(), [file::FILE_NAME]);
-    }
-
-    #[test]
-    fn an_undo_needs_no_disk_space() {
-        let (store, disk, old) = changed_store();
-        disk.set_capacity(0);
-        store.restore(&old).unwrap();
-        drop(old);
-        assert_eq!((store.committed().items().count(), file::read(&disk.after_crash(1)).unwrap().len()), (0, 0));
     }
 }

@@ -6,7 +6,6 @@
 //! ```
 //! A server can start without this file. So an error here never fails the removal itself.
 
-use std::io;
 use std::sync::Arc;
 
 use cairn_search::{Definitions, Item};
@@ -28,13 +27,13 @@ fn is_temporary(item: &Item) -> bool {
     matches!(item, Item::Index(index) if index.definition.idle_seconds_max.is_some())
 }
 
-/// Adds the items that only `old` has.
-pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definitions) -> io::Result<()> {
+/// Adds the items that only `old` has, with the Unix time of their removal.
+pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definitions, time_ms: u64) {
     let removed = old.items().filter(|item| new.item(&item.name()).is_none() && !is_temporary(item));
-    let time = clock::unix_ms().to_le_bytes();
+    let time = time_ms.to_le_bytes();
     let added: Vec<Vec<u8>> = removed.map(|item| [&time[..], &item.encode()].concat()).collect();
     if added.is_empty() {
-        return Ok(());
+        return;
     }
     let (earlier, mut bytes) = (entries(&**storage), 0);
     let last_dropped = earlier.iter().rposition(|entry| {
@@ -42,7 +41,9 @@ pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definiti
         bytes > OLD_BYTES_MAX
     });
     let all = earlier[last_dropped.map_or(0, |index| index + 1)..].iter().chain(&added);
-    replace_file(storage, FILE_NAME, &libraries::encode(all.map(Vec::as_slice), false))
+    if let Err(error) = replace_file(storage, FILE_NAME, &libraries::encode(all.map(Vec::as_slice), false)) {
+        tracing::warn!("A restore to an earlier time will lack the removed indexes: {error}");
+    }
 }
 
 /// Adds each item that was removed after the Unix time `moment_ms`, unless its name is in use again. Removes the

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::engine::catalog::{CatalogStore, OldCatalog};
+use crate::engine::catalog::CatalogStore;
 use crate::engine::propagation::effect::EffectCommand;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::replication::replication_stream::ReplicationCommands;
@@ -34,10 +34,10 @@ struct CollectedEffects {
     /// The same changes, as commands for the replication stream. One of these commands can replace the effects of
     /// several slots.
     for_replicas: ReplicationCommands,
-    /// The catalog before the transaction, if the transaction has changed it.
-    old_catalog: Option<OldCatalog>,
-    /// True if the replication position was in doubt before the transaction changed the catalog.
-    was_in_doubt: bool,
+    /// True if changes of the catalog are stored together with these effects.
+    includes_catalog: bool,
+    /// Whether the replication position was in doubt before the first of these changes.
+    was_in_doubt: Option<bool>,
 }
 
 impl<'a> PendingEffects<'a> {
@@ -76,7 +76,7 @@ impl<'a> PendingEffects<'a> {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.collected.as_ref().is_none_or(|collected| {
-            collected.for_log.is_empty() && collected.for_replicas.is_empty() && collected.old_catalog.is_none()
+            collected.for_log.is_empty() && collected.for_replicas.is_empty() && !collected.includes_catalog
         })
     }
 
@@ -88,25 +88,28 @@ impl<'a> PendingEffects<'a> {
         }
     }
 
-    /// See [`Propagator::set_position_in_doubt`].
-    pub fn set_position_in_doubt(&self, is_in_doubt: bool) -> bool {
-        self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt))
+    /// See [`Propagator::set_position_in_doubt`]. [`PendingEffects::discard`] restores the first value.
+    pub fn set_position_in_doubt(&mut self, is_in_doubt: bool) -> bool {
+        let was_in_doubt = self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt));
+        if let Some(collected) = self.collected.as_mut().filter(|collected| collected.includes_catalog) {
+            collected.was_in_doubt.get_or_insert(was_in_doubt);
+        }
+        was_in_doubt
+    }
+
+    /// Makes the next changes of the catalog a part of the pending effects, so that a crash cannot separate them. The
+    /// command must hold all slots.
+    pub fn include_catalog(&mut self, catalog: &CatalogStore) {
+        if self.are_logged() {
+            catalog.begin();
+            self.collected.get_or_insert_default().includes_catalog = true;
+        }
     }
 
     // ---- undo ---------------------------------------------------------------------------------------------------
 
-    /// Keeps the catalog for an undo. Call it before each change in a transaction. Only the first catalog is kept.
-    pub fn keep_old_catalog(&mut self, store: &CatalogStore, was_in_doubt: bool) -> Result<(), String> {
-        if self.are_logged() && self.old_catalog().is_none() {
-            let collected = self.collected.get_or_insert_default();
-            (collected.old_catalog, collected.was_in_doubt) = (Some(store.keep_for_undo()?), was_in_doubt);
-        }
-        Ok(())
-    }
-
-    /// Returns the catalog before the transaction, if the transaction has changed it.
-    pub fn old_catalog(&self) -> Option<&OldCatalog> {
-        self.collected.as_ref()?.old_catalog.as_ref()
+    pub fn includes_catalog(&self) -> bool {
+        self.collected.as_ref().is_some_and(|collected| collected.includes_catalog)
     }
 
     /// Returns the sequence number that each changed slot had before the transaction.
@@ -121,8 +124,8 @@ impl<'a> PendingEffects<'a> {
     /// Drops the pending effects. The caller has restored the catalog, and must restore the slots.
     pub fn discard(&mut self) {
         self.reserved_bytes = 0;
-        if let Some(collected) = self.collected.take().filter(|collected| collected.old_catalog.is_some()) {
-            self.set_position_in_doubt(collected.was_in_doubt);
+        if let Some(was_in_doubt) = self.collected.take().and_then(|collected| collected.was_in_doubt) {
+            self.set_position_in_doubt(was_in_doubt);
         }
     }
 
@@ -273,21 +276,26 @@ impl CommandKeyspace<'_> {
         else {
             return Ok(());
         };
-        if collected.old_catalog.take().is_some() {
-            propagator.on_catalog_committed();
-        }
-        let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
-        let mut write = propagator.begin_write();
-        write.replicate_transaction(commands, &self.slots);
-        commands.clear();
-        let mut result = Ok(());
-        if let Some(sink) = propagator.sink.filter(|_| !effects.is_empty()) {
+        let CollectedEffects { for_log: effects, for_replicas: commands, includes_catalog, was_in_doubt } =
+            &mut **collected;
+        if !effects.is_empty() {
             // Take the timestamp while all slots of the transaction are locked. Then it is at least as late as all
             // earlier changes of these slots. So a point-in-time restore includes the whole transaction or none of it.
             effects.set_time(clock::unix_ms().max(self.wall_ms));
-            result = write.log_transaction(sink, effects);
-            effects.clear();
         }
+        let append = || {
+            let mut write = propagator.begin_write();
+            write.replicate_transaction(commands, &self.slots);
+            propagator.sink.filter(|_| !effects.is_empty()).map_or(Ok(()), |sink| write.log_transaction(sink, effects))
+        };
+        let result = if std::mem::take(includes_catalog) {
+            *was_in_doubt = None;
+            propagator.commit_catalog(effects.records().next().map(|record| record.header), append)
+        } else {
+            append()
+        };
+        commands.clear();
+        effects.clear();
         result
     }
 }

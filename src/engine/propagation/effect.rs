@@ -14,6 +14,7 @@
 use std::io;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use crate::base::key_slot::SlotId;
 use crate::log::journal::Journal;
@@ -44,6 +45,13 @@ pub trait EffectSink: Send + Sync {
     /// Starts a sync of the effects before the ticket. Wakes the task when they are on the disk, or when the log
     /// stops.
     fn wake_when_durable(&self, ticket: u64, waker: &Waker);
+    /// Waits until all effects so far are on the disk. A log without files does nothing.
+    fn make_durable(&self) -> Result<(), JournalError> {
+        Ok(())
+    }
+    /// Makes the log fail permanently, because the memory has a change that cannot be stored. A log without files does
+    /// nothing.
+    fn fail(&self, _reason: &str) {}
     /// Reserves space for effects of this size, before any key changes. Replaces the earlier reservation of the lane.
     fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
     /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
@@ -187,6 +195,16 @@ impl EffectSink for Journal {
     fn wake_when_durable(&self, ticket: u64, waker: &Waker) {
         self.register_waker(ticket, waker);
         self.request_fsync();
+    }
+
+    fn make_durable(&self) -> Result<(), JournalError> {
+        let ticket = Journal::ticket(self);
+        while !self.wait_until_durable(ticket, Duration::from_secs(60))? {}
+        Ok(())
+    }
+
+    fn fail(&self, reason: &str) {
+        Journal::fail(self, reason);
     }
 
     fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {

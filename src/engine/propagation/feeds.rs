@@ -24,6 +24,7 @@ use crate::engine::catalog::Catalog;
 use crate::engine::replication::replication_stream::{ReplicationCursor, ReplicationStream};
 use crate::engine::state::Engine;
 use crate::log::journal_health::JournalError;
+use crate::log::record::RecordHeader;
 use crate::log::transaction::SlotChange;
 use crate::replication::ids::ReplicationIds;
 use crate::store::keyspace::{ObserverRegistration, SlotObserver};
@@ -207,10 +208,22 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
-    /// Tells the other shards about the changes of the catalog that a transaction has made.
+    /// Ends a transaction that includes the catalog, and tells the other shards about its changes. `append` propagates
+    /// the effects, and `first` is their first record.
     #[cold]
-    pub(in crate::engine) fn on_catalog_committed(&self) {
-        self.engine.indexes.follow_catalog();
+    pub(in crate::engine) fn commit_catalog(
+        &self,
+        first: Option<RecordHeader>,
+        append: impl FnOnce() -> Result<(), JournalError>,
+    ) -> Result<(), JournalError> {
+        let (catalog, log) =
+            (&self.engine.catalog, self.sink.expect("only a server with a log begins this transaction"));
+        let has_changed = catalog.has_uncommitted_changes();
+        let outcome = catalog.commit(log, first, append);
+        if has_changed {
+            self.engine.indexes.follow_catalog();
+        }
+        outcome
     }
 
     /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.

@@ -104,8 +104,9 @@ impl Engine {
     fn change_write_defaults(&self, generation: u64, new: Option<Arc<Config>>) {
         let Some(_exclusive_guard) = self.lock_for_generation(generation) else { return };
         let (role, stream) = (&self.replication.role, &self.feeds.replication_stream);
+        let change = if new.is_some() { "have changed" } else { "are no longer known" };
         if role.write_defaults.current.swap(new).is_some() {
-            tracing::info!("The bf-*, cf-* or ts-* directives have changed. Replicas that lag need a full sync.");
+            tracing::info!("The bf-*, cf-* or ts-* directives {change}. Replicas that lag need a full sync.");
             let start = StreamMark { offset: stream.end(), database: role.selected_db.load(Ordering::Relaxed) };
             stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
             self.store_position();

@@ -55,7 +55,7 @@ pub fn note_failure(
 /// Called before the log gets the effects of a transaction or script. If one of its commands has failed, the log must
 /// not count as a copy of the stream until the failure is handled.
 #[inline]
-pub fn before_propagation(cx: &Cx<'_>) {
+pub fn before_propagation(cx: &mut Cx<'_>) {
     if !cx.session.failures.is_empty() {
         cx.keyspace.pending_effects.set_position_in_doubt(true);
     }

@@ -74,7 +74,7 @@ impl<'e> NewDataSet<'e> {
         if !header.catalog_items.is_empty() {
             let catalog = catalog::compile_all(self.server, &header.catalog_items).map_err(SyncError::Invalid)?;
             let stored = self.content.catalog.update(|set| Ok(std::mem::replace(set, catalog)));
-            stored.map_err(SyncError::from_storage)?;
+            stored.map_err(|error| SyncError::from_storage(error.to_string()))?;
         }
         bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
         self.log.as_ref().map_or(Ok(()), |log| log.start_journal())?;

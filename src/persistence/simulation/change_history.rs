@@ -272,6 +272,14 @@ impl EffectSink for RecordingSink {
         EffectSink::wake_when_durable(&*self.journal, ticket, waker);
     }
 
+    fn make_durable(&self) -> Result<(), JournalError> {
+        self.journal.make_durable()
+    }
+
+    fn fail(&self, reason: &str) {
+        self.journal.fail(reason);
+    }
+
     fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         self.journal.reserve(lane, bytes)
     }

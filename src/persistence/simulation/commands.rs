@@ -19,7 +19,7 @@ fn request(words: &[&[u8]]) -> RequestWords {
     words.iter().map(|word| word.to_vec()).collect()
 }
 
-fn parse_request(line: &str) -> RequestWords {
+pub fn parse_request(line: &str) -> RequestWords {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 

@@ -15,13 +15,15 @@
 //!   the recorded changes.
 //! - Only damage makes the server refuse a slot or fail to start.
 //!
-//! While a server runs, a transaction with a refused write must change nothing.
+//! While a server runs, a transaction with a refused write must change nothing. `catalog_crashes.rs` checks
+//! transactions that also change the catalog.
 //!
 //! `seeds.rs` has the variables that select seeds. A seed determines all random choices, but not the timing of threads.
 //! So it can take several runs to repeat a failure.
 //!
 //! The simulation of replication (`simulation/`) uses some of these parts, and `host.rs`.
 
+mod catalog_crashes;
 mod change_history;
 mod clients;
 mod commands;

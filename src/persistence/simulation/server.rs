@@ -17,6 +17,7 @@ use crate::base::random::Rng;
 use crate::config::choices::ProtectedAction;
 use crate::config::{Config, LiveConfig};
 use crate::engine::Engine;
+use crate::engine::catalog::CatalogError;
 use crate::engine::persistence_state::LogStatus;
 use crate::execution::registry;
 use crate::log::checkpoint::NoPacer;
@@ -24,7 +25,10 @@ use crate::log::directory_lock::DirectoryLock;
 use crate::log::extents::{PUNCH_UNITS_MIN, UNIT_BYTES};
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
+use crate::log::manifest;
 use crate::log::simulated_disk::SimulatedDisk;
+use crate::log::storage::Storage;
+use crate::persistence::catalog;
 use crate::persistence::checkpoint_tuning::CheckpointTuning;
 use crate::persistence::log_directory::LockedDirectory;
 use crate::persistence::log_store::{LogOptions, LogSizes, LogStore};
@@ -70,7 +74,8 @@ fn open_indexes(engine: &Arc<Engine>) {
         catalog.indexes.apply(lines.map(index));
         Ok(())
     });
-    added.unwrap();
+    // The disk can be full or fail. Then the server runs with the indexes that it has.
+    assert!(matches!(added, Ok(()) | Err(CatalogError::Write(_))));
     engine.run_no_index_jobs();
     engine.open_indexes();
     engine.check_indexes();
@@ -96,8 +101,18 @@ fn options(rng: &mut Rng) -> LogOptions {
 }
 
 impl SimulatedServer {
-    /// Starts a server with the data on `disk`. Only the lock file is in `directory`.
+    /// Starts a server with the data on `disk`, and adds indexes. Only the lock file is in `directory`.
     pub fn start(
+        disk: &SimulatedDisk,
+        directory: &Path,
+        history: &Arc<Mutex<ChangeHistory>>,
+        rng: &mut Rng,
+    ) -> Result<SimulatedServer, String> {
+        SimulatedServer::recover(disk, directory, history, rng).inspect(|server| open_indexes(&server.engine))
+    }
+
+    /// Like [`SimulatedServer::start`], but leaves the catalog as it is, and opens no index.
+    pub fn recover(
         disk: &SimulatedDisk,
         directory: &Path,
         history: &Arc<Mutex<ChangeHistory>>,
@@ -108,12 +123,14 @@ impl SimulatedServer {
         let storage = Arc::new(disk.clone());
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };
         let options = options(rng);
+        if !disk.file_names().is_ok_and(|names| names.iter().any(|name| name == manifest::FILE_NAME)) {
+            catalog::load_all(&engine, &locked)?;
+        }
         let log = Arc::new(LogStore::open(&locked, &engine, &options)?);
         engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&log) as _);
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));
         engine.change_feeds(|feeds| feeds.set_log(Some(recorder.clone())));
         engine.persistence.end_loading();
-        open_indexes(&engine);
         Ok(SimulatedServer { engine, log, recorder })
     }
 

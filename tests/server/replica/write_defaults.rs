@@ -20,12 +20,14 @@ fn follow_listener(server: &Server, listener: &TcpListener) {
 
 /// Answers a handshake as Redis 8 does, up to PSYNC. Without `directives`, refuses CONFIG GET.
 fn answer_handshake(listener: &TcpListener, directives: &str) -> TcpStream {
-    answer_handshake_with_info(listener, directives, "-ERR unknown\r\n")
+    answer_handshake_with_info(listener, directives, "-ERR unknown\r\n").0
 }
 
-fn answer_handshake_with_info(listener: &TcpListener, directives: &str, info_reply: &str) -> TcpStream {
+/// Also returns the arguments of PSYNC.
+fn answer_handshake_with_info(listener: &TcpListener, directives: &str, info_reply: &str) -> (TcpStream, Vec<String>) {
     let (mut socket, _) = listener.accept().expect("the connection of the replica");
-    for line in BufReader::new(socket.try_clone().expect("clone the socket")).lines() {
+    let mut lines = BufReader::new(socket.try_clone().expect("clone the socket")).lines();
+    for line in lines.by_ref() {
         let reply = match line.expect("a line of the handshake").as_str() {
             "PING" => "+PONG\r\n".into(),
             "listening-port" | "psync2" | "rdb-channel" => "+OK\r\n".into(),
@@ -38,7 +40,7 @@ fn answer_handshake_with_info(listener: &TcpListener, directives: &str, info_rep
         };
         socket.write_all(reply.as_bytes()).expect("send a reply");
     }
-    socket
+    (socket, lines.skip(1).step_by(2).take(2).map(|line| line.expect("an argument of PSYNC")).collect())
 }
 
 /// Answers a handshake, and sends `snapshot`. Without one, offers a partial sync. Returns the socket for the stream.
@@ -242,7 +244,10 @@ fn a_full_sync_replaces_the_rewind_if_redis_restarts_with_other_directives() {
     let info = format!(
         "master_replid:{new_id}\r\nmaster_replid2:{old_id}\r\nmaster_repl_offset:1\r\nsecond_repl_offset:2\r\n"
     );
-    let _stream = answer_handshake_with_info(&listener, "bf-initial-size 8", &format!("${}\r\n{info}\r\n", info.len()));
+    let (_stream, position) =
+        answer_handshake_with_info(&listener, "bf-initial-size 8", &format!("${}\r\n{info}\r\n", info.len()));
+    // Redis does not have this offset of the old id, so it answers with a full sync.
+    assert_eq!(position, [old_id, "16".into()]);
     wait_until("the rewind is refused", || replica.log().contains("A rewind is impossible, because the bf-*"));
 }
 

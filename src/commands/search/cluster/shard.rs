@@ -19,6 +19,7 @@ use crate::engine::search::SlotAccess;
 use crate::engine::search::exchange::Report;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::acl_check::AllowedKeys;
+use crate::execution::effects::log_stopped_error;
 use crate::execution::{CommandResult, Cx, redirect};
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
@@ -93,6 +94,10 @@ fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandR
             && !cx.session.has_final_writes()
         {
             remove_keys(cx, args, &live.name, last_id)?;
+            // The log gets the removals before the catalog changes. So after a crash, the expiry can run again.
+            if !cx.in_exec {
+                cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error))?;
+            }
         }
     }
     merge_indexes(cx, &newer)

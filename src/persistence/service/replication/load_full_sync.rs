@@ -208,8 +208,7 @@ impl PersistenceService {
         drop(NewDataSet::new(engine).swap_in());
         let options =
             LogOptions { last_fsync_round: old.log.journal.ticket(), ..log_options(engine, &engine.config.load()) };
-        let directory = &old.log.directory;
-        match catalog::load_all(engine, directory).and_then(|()| LogStore::open(directory, engine, &options)) {
+        match LogStore::open(&old.log.directory, engine, &options) {
             Ok(log) => {
                 let is_exact = !engine.slots.has_refused() && engine.keyspace.sequences() == old.sequences;
                 engine.change_feeds(|feeds| {
