@@ -11,13 +11,13 @@ use crate::store::indexer::INDEXED_DB;
 use crate::types::features::Feature;
 
 /// Calls `work`, and counts one change of the data set. The log gets nothing, because each record belongs to a slot.
-/// Outside a transaction or script, the change is stored at once, unless the command has called [`store_with_keys`].
+/// Outside a transaction or script, the change is stored at once, unless the command has called [`include_catalog`].
 pub(super) fn change_catalog<R>(
     cx: &mut Cx<'_>,
     work: impl FnOnce(&CatalogStore) -> Result<R, CatalogError>,
 ) -> Result<R, ReplyError> {
     if cx.in_exec {
-        store_with_keys(cx);
+        include_catalog(cx);
     }
     let engine = &cx.worker.engine;
     let pending = &mut cx.keyspace.pending_effects;
@@ -36,8 +36,8 @@ pub(super) fn change_catalog<R>(
     Ok(result)
 }
 
-/// Makes the next changes of the catalog and the changes of keys one transaction on the disk.
-pub(super) fn store_with_keys(cx: &mut Cx<'_>) {
+/// Begins a transaction that stores the next changes of the catalog together with the changes of keys.
+pub(super) fn include_catalog(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.include_catalog(&cx.worker.engine.catalog);
 }
 
@@ -103,6 +103,14 @@ fn send_to_replicas(cx: &mut Cx<'_>, changed: &Definitions, old: &Definitions) {
         engine.on_newer_write(Feature::IndexVersions);
         return send(&[b"FT._SHARD", b"MERGE", &changed.encode()]);
     }
+    let mut send = |command: &[&[u8]]| {
+        if !engine.cluster.is_enabled() {
+            return send(command);
+        }
+        // In a cluster, Redis 8 would pass `FT.X` to all shards, and wait for them. `_FT.X` runs only on the replica.
+        engine.on_newer_write(Feature::Redis8Commands);
+        send(&[&[&[b"_", command[0]].concat()[..]], &command[1..]].concat());
+    };
     for (name, new) in changed.changes() {
         match old.item(name) {
             Some(Item::Index(index)) => send(&[b"FT._DROPINDEXIFX", &index.name, b"_FORCEKEEPDOCS"]),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
-use super::catalog::{remove_all_indexes, send_indexes_to_replicas, store_with_keys};
+use super::catalog::{include_catalog, remove_all_indexes, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::commands::series::links::Links;
@@ -324,7 +324,7 @@ fn flush_databases(
     // primary or from an imported file.
     let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
     if !keeps_indexes {
-        store_with_keys(cx);
+        include_catalog(cx);
         remove_all_indexes(cx)?;
     }
     let flushed = cx.keyspace.flush(SlotId::all(), databases);

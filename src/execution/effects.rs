@@ -77,6 +77,15 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
     result.and_then(|()| cx.keyspace.propagate()).map_err(|error| log_stopped_error(cx, error))
 }
 
+/// Propagates the pending effects before the handler returns. In a transaction or script, does nothing.
+pub fn propagate_early(cx: &mut Cx<'_>) -> Result<(), ReplyError> {
+    if cx.in_exec {
+        return Ok(());
+    }
+    cx.worker.mark_propagated();
+    cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error))
+}
+
 /// Gives the replicas a command, for a handler that gives the log other effects itself.
 pub fn add_replica_command(cx: &mut Cx<'_>, command: &[&[u8]]) {
     if cx.keyspace.pending_effects.are_replicated() {

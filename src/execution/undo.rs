@@ -26,8 +26,8 @@ pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
 fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let pending = &cx.keyspace.pending_effects;
     let sequences = pending.old_sequences();
-    // A script may handle the refusal of its first write itself, as in Redis.
     let has_changed_catalog = pending.includes_catalog() && cx.engine().catalog.has_uncommitted_changes();
+    // A script may handle the refusal of its first write itself, as in Redis.
     let is_first_of_script = sequences.is_empty() && !has_changed_catalog && cx.command.has(RUNS_SCRIPT);
     if is_first_of_script || refusal == JournalError::Failed || cx.session.must_obey() {
         return false;

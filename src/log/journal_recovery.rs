@@ -129,11 +129,9 @@ pub struct RecoveredJournal {
 }
 
 impl RecoveredJournal {
-    /// Returns the last sequence number of a slot, whose slot log ends at `checkpointed`. Damaged records are missing
-    /// in the index and may be the newest, so their count is added.
+    /// Returns the number of the last valid record of a slot, whose slot log ends at `checkpointed`.
     pub fn last_sequence(&self, slot: SlotId, checkpointed: u64) -> u64 {
-        let in_journal = self.index.records(slot).map(|record| record.header.sequence).max().unwrap_or(0);
-        in_journal.max(checkpointed) + self.damaged_slots.iter().filter(|damage| damage.slot == slot).count() as u64
+        self.index.records(slot).map(|record| record.header.sequence).fold(checkpointed, u64::max)
     }
 }
 

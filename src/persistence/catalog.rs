@@ -9,9 +9,10 @@ use crate::engine::Engine;
 use crate::engine::catalog::transaction::{self, LastSequence};
 use crate::engine::catalog::{Catalog, file};
 use crate::engine::script::Library;
+use crate::log::manifest;
 use crate::log::storage::Storage;
 
-/// Like [`load_all`], for an existing log whose journal is recovered. First ends an interrupted transaction.
+/// Completes or drops an interrupted transaction, and then loads the catalog. The journal must be recovered first.
 pub(super) fn recover(
     engine: &Engine,
     directory: &LockedDirectory,
@@ -22,18 +23,24 @@ pub(super) fn recover(
     load_all(engine, directory)
 }
 
+/// Calls [`load_all`] if the directory has no log yet. For an existing log, opening the log calls [`recover`].
+pub fn load_if_new(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> {
+    let names = directory.storage.file_names().map_err(|error| format!("{}: {error}", directory.path.display()))?;
+    if names.iter().any(|name| name == manifest::FILE_NAME) { Ok(()) } else { load_all(engine, directory) }
+}
+
 /// Loads the catalog in the directory of a log. From now on, its changes are saved there. Must be called before a
 /// manifest is written, because a manifest of the current version requires the file `functions`.
-pub fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> {
+fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> {
     let failed = |error: String| format!("{}: {error}", directory.path.display());
     for item in file::read(&*directory.storage).map_err(failed)? {
         load_item(engine, &item).map_err(|error| failed(format!("{}: {error}", file::FILE_NAME)))?;
     }
-    set_storage(engine, Some(&directory.storage))
+    set_storage(engine, &directory.storage)
 }
 
-/// Sets the directory where changes of the catalog are saved. `None` means that they are not saved.
-pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
+/// Sets the directory where changes of the catalog are saved.
+pub fn set_storage(engine: &Engine, storage: &Arc<dyn Storage>) -> Result<(), String> {
     engine.catalog.set_storage(storage).map_err(|error| error.to_string())
 }
 

@@ -342,7 +342,7 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
         sizes: LogSizes::default(),
     };
     let new = LogDirectory::at(path).create_first()?;
-    catalog::set_storage(engine, Some(&new.locked.storage))?;
+    catalog::set_storage(engine, &new.locked.storage)?;
     let log = LogStore::open(&new.locked, engine, &options)?;
     engine.persistence.begin_loading(source.bytes());
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
@@ -353,7 +353,6 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
         Ok(imported)
     });
     engine.change_feeds(|feeds| feeds.set_log(None));
-    catalog::set_storage(engine, None)?;
     engine.persistence.end_loading();
     // The threads of the log create files, so they must stop before the directory is renamed.
     drop(log);

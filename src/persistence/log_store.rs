@@ -22,7 +22,7 @@ use crate::log::compaction::LiveKeyCounter;
 use crate::log::extents::FILE_UNITS_MAX;
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal::{Journal, JournalOptions};
-use crate::log::journal_health::is_disk_full;
+use crate::log::journal_health::{JournalState, is_disk_full};
 use crate::log::journal_recovery::{self, DroppedRecords, ExpectedJournal, RecoveredJournal, RecoveryMode};
 use crate::log::manifest::JournalBounds;
 use crate::log::segment::{self, SEGMENT_HEADER_BYTES};
@@ -120,8 +120,8 @@ impl LiveKeyCounter for KeyspaceKeyCounter {
 }
 
 impl LogStore {
-    /// Opens the log in `directory`, and creates it if there is none. Loads its keys and its catalog into the engine,
-    /// which must be empty then. For a new log, the caller must first store the catalog in the directory.
+    /// Opens the log in `directory`, and creates it if there is none. For an existing log, the engine must be empty,
+    /// and gets the keys and the catalog. For a new log, the caller must first store the catalog in the directory.
     pub fn open(directory: &LockedDirectory, engine: &Arc<Engine>, options: &LogOptions) -> Result<LogStore, String> {
         LogStore::open_with(directory, engine, options, JournalStart::AtOnce)
     }
@@ -331,6 +331,10 @@ impl LogStore {
 
     /// Loads the data set again from the log. The caller holds the global lock exclusively.
     pub fn reload(&self, engine: &Arc<Engine>, threads: usize) -> Result<(), String> {
+        // A failed log can lack changes that the memory has.
+        if let JournalState::Failed(reason) = self.journal.state() {
+            return Err(format!("the log has failed: {reason}"));
+        }
         let segments = self.journal.rotate().map_err(|error| error.to_string())?;
         let index = SlotIndex::build(&segments, &mut || ());
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));

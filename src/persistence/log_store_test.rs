@@ -39,7 +39,7 @@ fn open(disk: &SimulatedDisk) -> (Arc<Engine>, LogStore) {
             ..LogSizes::default()
         },
     };
-    catalog::load_all(&engine, &directory).unwrap();
+    catalog::load_if_new(&engine, &directory).unwrap();
     let log = LogStore::open(&directory, &engine, &options).unwrap();
     (engine, log)
 }

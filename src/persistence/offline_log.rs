@@ -215,13 +215,16 @@ impl OfflineLog {
     /// with [`RecoveryMode::Repair`], and its journal must be readable.
     pub fn drop_slots(&self, slots: impl Iterator<Item = SlotId>) -> Result<(), ManifestError> {
         let Some(manifest) = manifest::read(&self.disk)? else { return Ok(()) };
+        catalog::transaction::recover(&self.disk, &|slot| last_sequence(&self.version, &self.journal, slot))?;
         // Without these slots, the data set has no position in the replication stream.
         StreamFile::remove(&self.disk)?;
         self.disk.sync_directory()?;
         let mut logs: BTreeMap<SlotId, Arc<SlotLog>> = manifest.slots.into_iter().collect();
         for slot in slots {
-            // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them all.
-            let last_sequence = last_sequence(&self.version, &self.journal, slot);
+            // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them
+            // all. Damaged records are missing in the index and may be the newest, so add their count.
+            let damaged_records = self.journal_damages().filter(|damage| damage.slot == slot).count() as u64;
+            let last_sequence = last_sequence(&self.version, &self.journal, slot) + damaged_records;
             logs.insert(slot, Arc::new(SlotLog { last_sequence, ..SlotLog::default() }));
         }
         let logs = logs.iter().map(|(slot, log)| (*slot, &**log));

@@ -67,7 +67,7 @@ pub fn restore(
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
     let items = offline_log.catalog_for_moment(moment_ms);
-    let written = catalog::file::write(items.iter().map(Vec::as_slice), storage, catalog::file::FILE_NAME)
+    let written = catalog::file::write(items.iter().map(Vec::as_slice), storage)
         .map_err(|error| catalog::CatalogError::Write(error).to_string())
         .and_then(|_| write_slots(offline_log, &last_sequences, storage.clone(), step));
     let stats = written.map_err(|error| format!("{}: {error}", into.display()))?;

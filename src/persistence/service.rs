@@ -221,9 +221,7 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
-        if is_fresh {
-            catalog::load_all(&self.engine, &locked)?;
-        }
+        catalog::load_if_new(&self.engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));

@@ -685,13 +685,14 @@ fn a_transaction_is_undone_if_the_catalog_does_not_fit() {
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
     let mut client = server.client();
-    check(&mut client, "INCR count\nFT.CREATE index SCHEMA tag TAG");
+    check(&mut client, "INCR count\nFT.CREATE index SCHEMA tag TAG\nHSET document tag a");
     wait_until("the journal has its space", || path.join("cairn-log/spare-0000000000000000").exists());
     disk.fill_up_to(0);
     check(&mut client, "MULTI\nINCR count\nFT.DROPINDEX index\nINCR count");
     let error = client.run("EXEC").error();
     assert!(error.starts_with("EXECABORT") && error.contains("the file of functions and indexes"), "{error}");
     check(&mut client, "GET count => \"1\"\nFT._LIST => [_]");
+    check(&mut client, "FT.DROPINDEX index DD => contains \"MISCONF\"\nEXISTS document => :1\nFT._LIST => [_]");
 }
 
 #[test]

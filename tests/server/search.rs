@@ -154,6 +154,31 @@ fn a_kill_in_a_transaction_keeps_none_of_its_changes_of_indexes_and_functions() 
     assert_eq!(data.log_files("functions"), [data.path("cairn-log/functions")]);
 }
 
+#[test]
+fn a_log_that_is_turned_off_keeps_whole_transactions() {
+    let data = DataDirectory::new();
+    let transaction = "MULTI\nFLUSHALL\nFT.CREATE i SCHEMA a TAG\nHSET k a x\nEXEC";
+    let mut server = Server::start_on(&data, &[]);
+    for _ in 0..5 {
+        let is_off = AtomicBool::new(false);
+        let (mut writer, mut client) = (server.client(), server.client());
+        check(&mut writer, transaction);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_off.load(Ordering::Relaxed) {
+                    check(&mut writer, transaction);
+                }
+            });
+            let reply = client.run("CONFIG SET appendonly no");
+            is_off.store(true, Ordering::Relaxed);
+            assert_eq!(reply, Reply::ok());
+        });
+        server.kill();
+        server = Server::start_on(&data, &[]);
+        check(&mut server.client(), "FT._LIST => [+i]\nDBSIZE => :1");
+    }
+}
+
 /// The slot of `p:1` has one record in the fixture.
 #[test]
 fn the_catalog_of_an_interrupted_commit_counts_if_the_log_has_its_record() {

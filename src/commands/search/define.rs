@@ -13,7 +13,7 @@ use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::base::{clock, random};
-use crate::commands::catalog::{change_indexes, merge_indexes, store_with_keys};
+use crate::commands::catalog::{change_indexes, include_catalog, merge_indexes};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::{Effect, del_effect_bytes};
 use crate::execution::acl_check::AllowedKeys;
@@ -49,7 +49,7 @@ pub(super) enum Keys {
 
 pub(super) struct Plan {
     pub changes: Vec<Change>,
-    /// The name of an index whose keys must be removed first.
+    /// The name of an index whose keys must be removed, too.
     pub purged: Option<Vec<u8>>,
     /// True if this index is temporary and idle.
     pub is_expiry: bool,
@@ -126,10 +126,7 @@ fn run(
         if plan.changes.iter().any(|(_, item)| item.as_ref().is_some_and(Item::needs_redis_8)) {
             engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
         }
-        if let Some(name) = &plan.purged {
-            remove_keys(cx, args, name, u64::MAX)?;
-            store_with_keys(cx);
-        }
+        let purged = plan.purged.map_or(Ok(Vec::new()), |name| prepare_removal(cx, args, &name, u64::MAX))?;
         if layout.is_some() {
             merge_indexes(
                 cx,
@@ -141,6 +138,7 @@ fn run(
             let command: Vec<&[u8]> = plan.command.iter().map(Vec::as_slice).collect();
             cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
         }
+        remove_keys(cx, &purged);
     }
     Ok(())
 }
@@ -379,8 +377,14 @@ impl Planner {
     }
 }
 
-/// Removes the keys of the documents up to an id, unless the user may not remove one of them.
-pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8], last_id: u64) -> CommandResult {
+/// Returns the keys of the documents up to an id, and reserves the log space for [`remove_keys`]. Fails if the user may
+/// not remove one of them. The caller can then change the catalog, which is stored together with the removal.
+pub(super) fn prepare_removal(
+    cx: &mut Cx<'_>,
+    args: &[&[u8]],
+    name: &[u8],
+    last_id: u64,
+) -> Result<Vec<Vec<u8>>, ReplyError> {
     require_indexed_keys(cx)?;
     let keys = keys_up_to(cx, &cx.engine().indexes.find(name).ok_or(NO_INDEX)?, last_id)?;
     let allowed = AllowedKeys::of_call(cx.session, cx.command, args, WRITE);
@@ -389,12 +393,17 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8], last_id:
     }
     reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
     cx.keyspace.effect = Effect::Commands(Vec::new());
-    for key in &keys {
+    include_catalog(cx);
+    Ok(keys)
+}
+
+/// Removes the keys that [`prepare_removal`] has returned.
+pub(super) fn remove_keys(cx: &mut Cx<'_>, keys: &[Vec<u8>]) {
+    for key in keys {
         if let Some(entry) = cx.keyspace.remove(key) {
             lazyfree::free_entry(entry);
             cx.keyspace.notify(KeyspaceEvents::GENERIC, "del", key);
             cx.keyspace.add_effect(SlotId::of_key(key), INDEXED_DB, &[b"DEL", key]);
         }
     }
-    Ok(())
 }

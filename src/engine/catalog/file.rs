@@ -1,8 +1,8 @@
 //! The file next to the log that stores the catalog. Its name is `functions`.
 //!
 //! The slot logs do not contain the catalog, because it belongs to no slot. If they did, compaction, recovery and restore
-//! would need special cases. Catalog and data can be stored separately, because the log contains the changes that a
-//! function made, not the call of the function.
+//! would need special cases. A replay needs no catalog, because the log contains the changes that a function made, not
+//! the call of the function. [`super::transaction`] commits this file together with the records of a transaction.
 //!
 //! ```text
 //! payload with all items | payload with one library | payload with one library | ...
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Item, ItemName};
 
-use super::Catalog;
+use super::{Catalog, removed};
 use crate::engine::script::flags;
 use crate::log::journal_health::JournalError;
 use crate::log::manifest;
@@ -35,6 +35,11 @@ const UNFINISHED: u8 = 0;
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
 /// Progress of a transaction that includes the catalog, see [`super::transaction`].
+///
+/// ```text
+/// Idle --begin--> Begun --replace--> Written --end--> Idle, or CommitFailed
+/// ```
+/// `discard` leads from `Begun` and `Written` back to `Idle`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// No transaction runs. Changes go to [`FILE_NAME`].
@@ -43,14 +48,14 @@ pub(super) enum Stage {
     Begun,
     /// [`PENDING_FILE_NAME`] has the catalog with the changes of the transaction.
     Written,
-    /// A commit has failed. The next start decides which file counts, so no file may change until then.
-    InDoubt,
+    /// No file may change until the next start chooses the valid file.
+    CommitFailed,
 }
 
 /// The catalog file of a running server.
 pub struct CatalogFile {
     pub(super) storage: Arc<dyn Storage>,
-    pub(super) stage: Stage,
+    stage: Stage,
     file: Arc<dyn StorageFile>,
     end: u64,
     /// If the file has at least this size, the next change writes a new file.
@@ -65,64 +70,82 @@ impl CatalogFile {
             && let Ok((codes, end)) = decode(&bytes)
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
-            let catalog_file = CatalogFile::open(storage, Stage::Idle, FILE_NAME, end as u64)?;
+            let file = storage.open(FILE_NAME)?;
             if bytes.len() > end {
-                catalog_file.file.set_len(end as u64)?;
+                file.set_len(end as u64)?;
             }
-            return Ok(catalog_file);
+            return Ok(CatalogFile::new(storage, Stage::Idle, file, end));
         }
-        CatalogFile::open(storage, Stage::Idle, FILE_NAME, write(set.items(), storage, FILE_NAME)?)
+        let end = write(set.items(), storage)?;
+        Ok(CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end))
     }
 
-    fn open(storage: &Arc<dyn Storage>, stage: Stage, name: &str, end: u64) -> io::Result<CatalogFile> {
-        let (file, rewrite_at) = (storage.open(name)?, SMALL_FILE_BYTES.max(2 * end));
-        Ok(CatalogFile { storage: storage.clone(), stage, file, end, rewrite_at })
+    fn new(storage: &Arc<dyn Storage>, stage: Stage, file: Arc<dyn StorageFile>, end: usize) -> CatalogFile {
+        let end = end as u64;
+        CatalogFile { storage: storage.clone(), stage, file, end, rewrite_at: SMALL_FILE_BYTES.max(2 * end) }
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.stage
     }
 
     /// Sends the next changes to the pending file.
     pub(super) fn begin(&mut self) {
         if self.stage == Stage::Idle {
-            (self.stage, self.rewrite_at) = (Stage::Begun, 0);
+            self.stage = Stage::Begun;
         }
     }
 
-    /// Refuses all further changes, see [`Stage::InDoubt`].
-    pub(super) fn set_in_doubt(&mut self) {
-        (self.stage, self.rewrite_at) = (Stage::InDoubt, 0);
+    /// Ends a transaction after its commit.
+    pub(super) fn end(&mut self, outcome: Result<(), JournalError>) {
+        assert_eq!(self.stage, Stage::Written);
+        self.stage = if outcome.is_ok() { Stage::Idle } else { Stage::CommitFailed };
     }
 
     /// Ends a transaction without its changes.
     pub(super) fn discard(&mut self) {
-        if self.stage == Stage::Written {
-            // If this fails, the next transaction replaces the file, or the next start removes it.
-            let _ = self.storage.remove(PENDING_FILE_NAME);
-        }
-        if self.stage != Stage::InDoubt {
-            (self.stage, self.rewrite_at) = (Stage::Idle, 0);
+        match self.stage {
+            Stage::Idle | Stage::CommitFailed => {}
+            Stage::Begun => self.stage = Stage::Idle,
+            Stage::Written => {
+                // If this fails, the next transaction replaces the file, or the next start removes it.
+                let _ = self.storage.remove(PENDING_FILE_NAME);
+                // `file` is the pending file. So the next change must write a new file.
+                (self.stage, self.rewrite_at) = (Stage::Idle, 0);
+            }
         }
     }
 
     /// Replaces all items.
     pub fn replace<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
-        let (stage, name) = match self.stage {
-            Stage::Idle => (Stage::Idle, FILE_NAME),
-            Stage::Begun | Stage::Written => (Stage::Written, PENDING_FILE_NAME),
-            Stage::InDoubt => return Err(io::Error::other(JournalError::Failed.to_string())),
+        let storage = &self.storage;
+        *self = match self.stage {
+            Stage::Idle => {
+                // After an error, `file` may have lost its name. So the next change must write a new file, too.
+                self.rewrite_at = 0;
+                let end = write(codes, storage)?;
+                CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end)
+            }
+            Stage::Begun | Stage::Written => {
+                // The rename is the last step that can fail. So a failed change never reaches the pending file.
+                let payload = encode(codes);
+                let file = write_and_rename(&**storage, PENDING_FILE_NAME, &payload)?;
+                CatalogFile::new(storage, Stage::Written, file, payload.len())
+            }
+            Stage::CommitFailed => return Err(io::Error::other(JournalError::Failed.to_string())),
         };
-        // After an error, `file` may have lost its name. So the next change must write a new file, too.
-        self.rewrite_at = 0;
-        *self = CatalogFile::open(&self.storage, stage, name, write(codes, &self.storage, name)?)?;
         Ok(())
     }
 
     /// Adds a library. `set` must match the current content of the file.
     pub fn add(&mut self, code: &[u8], set: &Catalog) -> io::Result<()> {
-        if set.libraries().len() == 0 || self.end >= self.rewrite_at {
+        let may_append = matches!(self.stage, Stage::Idle | Stage::Written) && self.end < self.rewrite_at;
+        if set.libraries().len() == 0 || !may_append {
             // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
             // like a valid file without libraries.
             return self.replace(set.items().chain([code]));
         }
-        let mut payload = libraries::encode([code].into_iter(), false);
+        let mut payload = encode([code].into_iter());
         let first = std::mem::replace(&mut payload[0], UNFINISHED);
         let file = &self.file;
         let written = file
@@ -131,7 +154,8 @@ impl CatalogFile {
             .and_then(|()| file.write_at(&[first], self.end))
             .and_then(|()| file.sync());
         if let Err(error) = written {
-            // The content of the file is unknown now. So the next change writes a new file.
+            // Try to remove the payload. The content of the file is unknown now, so the next change writes a new file.
+            let _ = file.set_len(self.end);
             self.rewrite_at = 0;
             return Err(error);
         }
@@ -140,19 +164,35 @@ impl CatalogFile {
     }
 }
 
+/// Returns a payload with these items. It is not compressed, because compression takes much longer than writing.
+fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    libraries::encode(codes, false)
+}
+
 /// Writes a new file with these items and waits until it is on the disk. Returns its size.
-pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>, name: &str) -> io::Result<u64> {
-    // The payload is not compressed, because compression takes much longer than writing.
-    let payload = libraries::encode(codes, false);
-    replace_file(storage, name, &payload).map(|()| payload.len() as u64)
+pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> io::Result<usize> {
+    let payload = encode(codes);
+    replace_file(storage, FILE_NAME, &payload).map(|()| payload.len())
 }
 
 pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8]) -> io::Result<()> {
+    write_and_rename(&**storage, name, bytes)?;
+    storage.sync_directory()
+}
+
+/// Writes and syncs a temporary file, and renames it to `name`. Does not sync the directory.
+fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Result<Arc<dyn StorageFile>> {
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
-    let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| rename(&**storage, &new_name, name));
+    let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| storage.rename(&new_name, name));
     // An incomplete file would keep the last free space of a full disk.
-    written.inspect_err(|_| _ = storage.remove(&new_name))
+    written.map(|()| file).inspect_err(|_| _ = storage.remove(&new_name))
+}
+
+/// Returns true for a file of the catalog that only a crash leaves behind, and that never counts.
+pub(super) fn is_leftover(name: &str) -> bool {
+    let is_own = |stem| [FILE_NAME, PENDING_FILE_NAME, removed::FILE_NAME].contains(&stem);
+    name == PENDING_FILE_NAME || name.strip_suffix(".new").is_some_and(is_own)
 }
 
 /// Renames a file, and waits until the new name is on the disk.

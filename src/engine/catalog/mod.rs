@@ -17,7 +17,8 @@ use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::file::{CatalogFile, Stage};
+use self::file::CatalogFile;
+use self::transaction::Transaction;
 use super::script::{Function, Library};
 use crate::base::clock;
 use crate::log::storage::Storage;
@@ -118,8 +119,7 @@ pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
     file: Mutex<Option<CatalogFile>>,
-    /// The catalog before the running [`transaction`], if there is one.
-    before_transaction: Mutex<Option<Arc<Catalog>>>,
+    transaction: Mutex<Option<Transaction>>,
 }
 
 impl CatalogStore {
@@ -145,7 +145,7 @@ impl CatalogStore {
     }
 
     /// Adds a library. Fails if a library with the same name exists and `replaces` is false. If there is a file,
-    /// returns only after the library is on the disk.
+    /// returns only after the library is in this file, or in the pending file of a transaction.
     pub fn insert(&self, library: Library, replaces: bool) -> Result<(), CatalogError> {
         let mut file = self.file.lock();
         {
@@ -162,7 +162,7 @@ impl CatalogStore {
     }
 
     /// Changes the catalog. If `change` returns an error, it must not have changed anything. If there is a
-    /// file, the change becomes visible only when it is on the disk.
+    /// file, the change becomes visible only when it is in this file, or in the pending file of a transaction.
     pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, CatalogError> {
         let mut file = self.file.lock();
         let Some(file) = &mut *file else {
@@ -170,11 +170,14 @@ impl CatalogStore {
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set).map_err(CatalogError::Invalid)?;
-        // A transaction notes its removals at its commit.
-        if file.stage == Stage::Idle {
-            removed::note(&file.storage, &self.current().indexes, &set.indexes, clock::unix_ms());
+        let removed = removed::find(&self.current().indexes, &set.indexes);
+        if self.transaction.lock().is_none() {
+            removed::note(&file.storage, &removed, clock::unix_ms());
         }
         file.replace(set.items()).map_err(CatalogError::Write)?;
+        if let Some(transaction) = &mut *self.transaction.lock() {
+            transaction.removed.extend(removed);
+        }
         *self.current.write() = Arc::new(set);
         Ok(result)
     }
@@ -186,13 +189,14 @@ impl CatalogStore {
         *self.current.write() = std::mem::take(&mut *other.current.write());
     }
 
-    /// Stores the catalog in the directory of a log from now on. `None` means that it is not stored.
-    pub fn set_storage(&self, storage: Option<&Arc<dyn Storage>>) -> Result<(), CatalogError> {
+    /// Stores the catalog in the directory of a log from now on.
+    pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), CatalogError> {
         let mut file = self.file.lock();
-        *file = storage
-            .map(|storage| CatalogFile::create(storage, &self.current()))
-            .transpose()
-            .map_err(CatalogError::Write)?;
+        *file = Some(CatalogFile::create(storage, &self.current()).map_err(CatalogError::Write)?);
         Ok(())
+    }
+
+    pub(in crate::engine) fn stop_storing(&self) {
+        *self.file.lock() = None;
     }
 }

@@ -15,7 +15,7 @@ use crate::base::{clock, random};
 use crate::log::storage::Storage;
 use crate::rdb::libraries;
 
-const FILE_NAME: &str = "removed-indexes";
+pub(super) const FILE_NAME: &str = "removed-indexes";
 /// Older entries are dropped above this size. Those of the last removal always stay.
 const OLD_BYTES_MAX: usize = 1 << 20;
 
@@ -27,11 +27,14 @@ fn is_temporary(item: &Item) -> bool {
     matches!(item, Item::Index(index) if index.definition.idle_seconds_max.is_some())
 }
 
-/// Adds the items that only `old` has, with the Unix time of their removal.
-pub(super) fn note(storage: &Arc<dyn Storage>, old: &Definitions, new: &Definitions, time_ms: u64) {
-    let removed = old.items().filter(|item| new.item(&item.name()).is_none() && !is_temporary(item));
-    let time = time_ms.to_le_bytes();
-    let added: Vec<Vec<u8>> = removed.map(|item| [&time[..], &item.encode()].concat()).collect();
+/// Returns the stored forms of the items that only `old` has. Leaves out temporary indexes.
+pub(super) fn find(old: &Definitions, new: &Definitions) -> Vec<Vec<u8>> {
+    old.items().filter(|item| new.item(&item.name()).is_none() && !is_temporary(item)).map(Item::encode).collect()
+}
+
+/// Adds items that [`find`] has returned, with the Unix time of their removal.
+pub(super) fn note(storage: &Arc<dyn Storage>, items: &[Vec<u8>], time_ms: u64) {
+    let added: Vec<Vec<u8>> = items.iter().map(|item| [&time_ms.to_le_bytes()[..], item].concat()).collect();
     if added.is_empty() {
         return;
     }

@@ -1,6 +1,7 @@
 //! Stores the catalog and the keys of a transaction together: after a crash, both have its changes or neither has.
 //!
-//! The log decides whether a transaction counts. The new catalog waits in its own file until the log has the records:
+//! The log decides whether a transaction is committed. The new catalog stays in a separate file until the log has the
+//! records:
 //!
 //! ```text
 //! step                                           file of the new catalog      a start after a crash
@@ -8,9 +9,10 @@
 //! 2. rename; append the records; sync the log    functions-<slot><sequence>   uses it if the log has this record
 //! 3. rename                                      functions                    uses it
 //! ```
-//! The name in step 2 is the first record of the transaction. A transaction without records skips this step.
+//! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
+//! transaction without records skips this step.
 //!
-//! Only step 1 needs disk space. An error in a later step makes the log fail, because the memory already has the changes.
+//! Steps 2 and 3 need no new disk space. An error in them makes the log fail, because the memory already has the changes.
 
 use std::io;
 use std::sync::Arc;
@@ -27,19 +29,26 @@ use crate::log::storage::Storage;
 /// Returns the last sequence number that the log has for a slot.
 pub type LastSequence<'a> = &'a dyn Fn(SlotId) -> u64;
 
+/// A running transaction.
+pub(super) struct Transaction {
+    old_catalog: Arc<Catalog>,
+    /// The items that the transaction has removed. The commit gives them to [`removed::note`].
+    pub removed: Vec<Vec<u8>>,
+}
+
 impl CatalogStore {
-    /// Makes all changes from now on a part of one transaction, unless one is running. The caller holds all slots, and
-    /// must call [`CatalogStore::commit`] or [`CatalogStore::undo`].
+    /// Begins a transaction. Does nothing if one is running. The caller holds all slots, and must call
+    /// [`CatalogStore::commit`] or [`CatalogStore::undo`].
     pub fn begin(&self) {
         let mut file = self.file.lock();
-        self.before_transaction.lock().get_or_insert_with(|| self.current());
+        self.transaction.lock().get_or_insert_with(|| Transaction { old_catalog: self.current(), removed: Vec::new() });
         file.iter_mut().for_each(CatalogFile::begin);
     }
 
     /// Returns the catalog without the changes of a running transaction. Other shards must not get these changes,
     /// because the transaction can still be undone.
     pub fn committed(&self) -> Arc<Catalog> {
-        self.before_transaction.lock().clone().unwrap_or_else(|| self.current())
+        self.transaction.lock().as_ref().map_or_else(|| self.current(), |transaction| transaction.old_catalog.clone())
     }
 
     pub fn has_uncommitted_changes(&self) -> bool {
@@ -48,43 +57,46 @@ impl CatalogStore {
 
     /// Drops the changes of the running transaction.
     pub fn undo(&self) {
-        let (mut file, mut before) = (self.file.lock(), self.before_transaction.lock());
-        *self.current.write() = before.take().expect("a transaction is running");
+        let (mut file, mut transaction) = (self.file.lock(), self.transaction.lock());
+        *self.current.write() = transaction.take().expect("a transaction is running").old_catalog;
         file.iter_mut().for_each(CatalogFile::discard);
     }
 
-    /// Ends the running transaction. `append` gives its records to `log`, and `first` is the first of them. If the
-    /// catalog has changed, returns only after the catalog and the records are on the disk.
+    /// Commits the running transaction. `append` writes its records to `log`. If the catalog has changed, returns only
+    /// after the catalog and the records are on the disk. After an error, the log has failed, and the memory keeps the
+    /// changes.
     pub fn commit(
         &self,
         log: &dyn EffectSink,
-        first: Option<RecordHeader>,
+        first_record: Option<RecordHeader>,
         append: impl FnOnce() -> Result<(), JournalError>,
     ) -> Result<(), JournalError> {
         let mut file = self.file.lock();
         let outcome = match &mut *file {
-            Some(file) if file.stage == Stage::Written => {
-                // A restore to an earlier time must bring back the keys and their indexes together.
-                let time_ms = first.map_or_else(clock::unix_ms, |first| first.time_ms);
-                removed::note(&file.storage, &self.committed().indexes, &self.current().indexes, time_ms);
-                file.stage = Stage::Idle;
-                store_with_records(&*file.storage, log, first, append).inspect_err(|_| file.set_in_doubt())
+            Some(file) if file.stage() == Stage::Written => {
+                let items =
+                    std::mem::take(&mut self.transaction.lock().as_mut().expect("a transaction is running").removed);
+                // Use the time of the records, so that a restore brings back the keys and their indexes together.
+                removed::note(&file.storage, &items, first_record.map_or_else(clock::unix_ms, |first| first.time_ms));
+                let outcome = store_with_records(&*file.storage, log, first_record, append);
+                file.end(outcome);
+                outcome
             }
             unchanged => {
                 unchanged.iter_mut().for_each(CatalogFile::discard);
                 append()
             }
         };
-        *self.before_transaction.lock() = None;
+        *self.transaction.lock() = None;
         outcome
     }
 }
 
-/// Runs steps 2 and 3.
+/// Renames the pending file, appends and syncs the records, and renames the file to `functions`.
 fn store_with_records(
     storage: &dyn Storage,
     log: &dyn EffectSink,
-    first: Option<RecordHeader>,
+    first_record: Option<RecordHeader>,
     append: impl FnOnce() -> Result<(), JournalError>,
 ) -> Result<(), JournalError> {
     let rename = |from: &str, to: &str| {
@@ -93,10 +105,17 @@ fn store_with_records(
             JournalError::Failed
         })
     };
-    // The append runs even after an error, so that replicas get all changes that the memory has.
-    let Some(first) = first else { return rename(PENDING_FILE_NAME, FILE_NAME).and(append()) };
-    let prepared = prepared_name(first.slot.expect("each change has a slot"), first.sequence);
-    rename(PENDING_FILE_NAME, &prepared).and(append())?;
+    let prepared = first_record.map(|first| prepared_name(first.slot.expect("each change has a slot"), first.sequence));
+    // A failed log may have refused the writes of this transaction. Then its catalog must not count either.
+    let renamed = if log.has_failed() {
+        Err(JournalError::Failed)
+    } else {
+        rename(PENDING_FILE_NAME, prepared.as_deref().unwrap_or(FILE_NAME))
+    };
+    // After an error, the failed log takes no records. But replicas must still get all changes that the memory has.
+    let appended = append();
+    renamed.and(appended)?;
+    let Some(prepared) = prepared else { return Ok(()) };
     log.make_durable()?;
     rename(&prepared, FILE_NAME)
 }
@@ -105,23 +124,28 @@ fn prepared_name(slot: SlotId, sequence: u64) -> String {
     format!("{FILE_NAME}-{:04x}{sequence:016x}", slot.number())
 }
 
-/// Returns whether the log has the record that a file of step 2 names. Returns `None` for all other files.
-fn has_record(name: &str, last_sequence: LastSequence<'_>) -> Option<bool> {
+fn parse_prepared_name(name: &str) -> Option<(SlotId, u64)> {
     let (slot, sequence) = name.strip_prefix(FILE_NAME)?.strip_prefix('-')?.split_at_checked(4)?;
     let slot = SlotId::new(u16::from_str_radix(slot, 16).ok()?)?;
     let sequence = u64::from_str_radix(sequence, 16).ok()?;
-    (name == prepared_name(slot, sequence)).then(|| last_sequence(slot) >= sequence)
+    (name == prepared_name(slot, sequence)).then_some((slot, sequence))
 }
 
-/// Completes or drops a transaction that a crash has interrupted. Needs no disk space. Must run before the sequence
-/// numbers of the log change, because a new record could get the number of a lost one.
+/// Returns true for a prepared file whose record is in the log.
+fn is_committed(name: &str, last_sequence: LastSequence<'_>) -> bool {
+    parse_prepared_name(name).is_some_and(|(slot, sequence)| last_sequence(slot) >= sequence)
+}
+
+/// Completes or drops a transaction that a crash has interrupted. Needs no disk space.
+///
+/// Call this before the sequence numbers of the log change. A new record could reuse the number of a lost record.
 pub fn recover(storage: &dyn Storage, last_sequence: LastSequence<'_>) -> io::Result<()> {
     for name in storage.file_names()? {
-        match has_record(&name, last_sequence) {
-            Some(true) => file::rename(storage, &name, FILE_NAME)?,
-            Some(false) => storage.remove(&name).and_then(|()| storage.sync_directory())?,
-            None if name.starts_with(PENDING_FILE_NAME) => storage.remove(&name)?,
-            None => {}
+        if is_committed(&name, last_sequence) {
+            file::rename(storage, &name, FILE_NAME)?;
+        } else if parse_prepared_name(&name).is_some() || file::is_leftover(&name) {
+            storage.remove(&name)?;
+            storage.sync_directory()?;
         }
     }
     Ok(())
@@ -130,7 +154,7 @@ pub fn recover(storage: &dyn Storage, last_sequence: LastSequence<'_>) -> io::Re
 /// Returns the items that the catalog would have after [`recover`], but changes no file.
 pub fn read_recovered(storage: &dyn Storage, last_sequence: LastSequence<'_>) -> Result<Vec<Vec<u8>>, String> {
     let names = storage.file_names().map_err(|error| format!("{FILE_NAME}: {error}"))?;
-    match names.iter().find(|name| has_record(name, last_sequence) == Some(true)) {
+    match names.iter().find(|name| is_committed(name, last_sequence)) {
         Some(name) => file::read_items(storage, name),
         None => file::read(storage),
     }
@@ -141,7 +165,9 @@ mod tests {
     use cairn_search::{Dictionary, Item};
 
     use super::*;
+    use crate::engine::catalog::CatalogError;
     use crate::engine::propagation::effect::MemorySink;
+    use crate::log::journal::{Journal, JournalOptions};
     use crate::log::simulated_disk::SimulatedDisk;
     use crate::log::transaction::{SlotChange, TransactionBuffer};
 
@@ -155,7 +181,7 @@ mod tests {
     /// Returns a store whose running transaction has added a dictionary, and its disk.
     fn changed_store() -> (CatalogStore, SimulatedDisk) {
         let (store, disk) = (CatalogStore::default(), SimulatedDisk::new(1, 1 << 20));
-        store.set_storage(Some(&(Arc::new(disk.clone()) as _))).unwrap();
+        store.set_storage(&(Arc::new(disk.clone()) as _)).unwrap();
         store.begin();
         let item = Item::Dictionary(Dictionary { name: b"name".into(), words: [b"word".into()].into() });
         let add = |catalog: &mut Catalog| {
@@ -190,12 +216,24 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_log_commits_no_change() {
+        let (store, disk) = changed_store();
+        let journal = Journal::create(Arc::new(SimulatedDisk::new(1, 1 << 20)), small_journal()).unwrap();
+        journal.fail("test");
+        assert_eq!(store.commit(&*journal, None, || Ok(())), Err(JournalError::Failed));
+        assert!(matches!(store.update(|_| Ok(())), Err(CatalogError::Write(_))));
+        assert_eq!(counts(&store, &disk), [1, 1, 0]);
+    }
+
+    fn small_journal() -> JournalOptions {
+        JournalOptions { segment_bytes: 4096, preallocate_bytes: 4096, ..JournalOptions::new(1) }
+    }
+
+    #[test]
     fn only_the_exact_form_of_a_name_refers_to_a_record() {
-        let has = |name| has_record(name, &|slot| u64::from(slot.number()));
-        assert_eq!(has("functions-3fff0000000000003fff"), Some(true));
-        assert_eq!(has("functions-3fff0000000000004000"), Some(false));
+        assert_eq!(parse_prepared_name("functions-3fff00000000000000a1"), Some((SlotId::new(0x3fff).unwrap(), 0xa1)));
         for name in ["functions", "functions-", "functions-2027", "functions-00011", "functions-40000000000000000001"] {
-            assert_eq!(has(name), None, "{name}");
+            assert_eq!(parse_prepared_name(name), None, "{name}");
         }
     }
 }

@@ -36,7 +36,7 @@ struct CollectedEffects {
     for_replicas: ReplicationCommands,
     /// True if changes of the catalog are stored together with these effects.
     includes_catalog: bool,
-    /// Whether the replication position was in doubt before the first of these changes.
+    /// Whether the replication position was in doubt before the transaction first changed the catalog.
     was_in_doubt: Option<bool>,
 }
 
@@ -88,7 +88,8 @@ impl<'a> PendingEffects<'a> {
         }
     }
 
-    /// See [`Propagator::set_position_in_doubt`]. [`PendingEffects::discard`] restores the first value.
+    /// See [`Propagator::set_position_in_doubt`]. If the effects include the catalog,
+    /// [`PendingEffects::discard`] restores the first value.
     pub fn set_position_in_doubt(&mut self, is_in_doubt: bool) -> bool {
         let was_in_doubt = self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt));
         if let Some(collected) = self.collected.as_mut().filter(|collected| collected.includes_catalog) {

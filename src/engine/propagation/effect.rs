@@ -45,13 +45,10 @@ pub trait EffectSink: Send + Sync {
     /// Starts a sync of the effects before the ticket. Wakes the task when they are on the disk, or when the log
     /// stops.
     fn wake_when_durable(&self, ticket: u64, waker: &Waker);
-    /// Waits until all effects so far are on the disk. A log without files does nothing.
-    fn make_durable(&self) -> Result<(), JournalError> {
-        Ok(())
-    }
-    /// Makes the log fail permanently, because the memory has a change that cannot be stored. A log without files does
-    /// nothing.
-    fn fail(&self, _reason: &str) {}
+    /// Waits until all effects so far are on the disk.
+    fn make_durable(&self) -> Result<(), JournalError>;
+    /// Makes the log fail permanently, because the memory has a change that cannot be stored.
+    fn fail(&self, reason: &str);
     /// Reserves space for effects of this size, before any key changes. Replaces the earlier reservation of the lane.
     fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
     /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
@@ -126,6 +123,14 @@ impl<T: MemorySink> EffectSink for T {
     fn wake_when_durable(&self, _: u64, waker: &Waker) {
         self.check_ticket_use();
         waker.wake_by_ref();
+    }
+
+    fn make_durable(&self) -> Result<(), JournalError> {
+        Ok(())
+    }
+
+    fn fail(&self, reason: &str) {
+        unreachable!("only a log with files fails: {reason}");
     }
 
     fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {

@@ -67,8 +67,12 @@ pub struct FeedChanges<'e> {
 }
 
 impl<'e> FeedChanges<'e> {
-    /// Sets the log that receives effects from now on. `None` means that there is no log.
+    /// Sets the log that receives effects from now on. `None` means that there is no log. Then the catalog is no
+    /// longer stored either, because its file must match the keys in the old log.
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
+        if log.is_none() {
+            self.engine.catalog.stop_storing();
+        }
         self.engine.feeds.replication_stream.stop_storing();
         self.divert_log(log);
         // Wake the clients in WAITAOF, so that they get an error if the log is off now.
@@ -209,17 +213,17 @@ impl<'a> Propagator<'a> {
     }
 
     /// Ends a transaction that includes the catalog, and tells the other shards about its changes. `append` propagates
-    /// the effects, and `first` is their first record.
+    /// the effects.
     #[cold]
     pub(in crate::engine) fn commit_catalog(
         &self,
-        first: Option<RecordHeader>,
+        first_record: Option<RecordHeader>,
         append: impl FnOnce() -> Result<(), JournalError>,
     ) -> Result<(), JournalError> {
         let (catalog, log) =
             (&self.engine.catalog, self.sink.expect("only a server with a log begins this transaction"));
         let has_changed = catalog.has_uncommitted_changes();
-        let outcome = catalog.commit(log, first, append);
+        let outcome = catalog.commit(log, first_record, append);
         if has_changed {
             self.engine.indexes.follow_catalog();
         }

@@ -144,6 +144,14 @@ impl EffectSink for PausingLog {
         self.1.has_failed()
     }
 
+    fn make_durable(&self) -> Result<(), JournalError> {
+        self.1.make_durable()
+    }
+
+    fn fail(&self, reason: &str) {
+        self.1.fail(reason);
+    }
+
     fn ticket(&self) -> u64 {
         self.1.ticket()
     }

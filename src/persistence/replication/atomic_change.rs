@@ -210,6 +210,14 @@ impl EffectSink for RecordBuffer {
         self.journal.has_failed()
     }
 
+    fn make_durable(&self) -> Result<(), JournalError> {
+        self.journal.make_durable()
+    }
+
+    fn fail(&self, reason: &str) {
+        self.journal.fail(reason);
+    }
+
     fn ticket(&self) -> u64 {
         self.journal.ticket()
     }

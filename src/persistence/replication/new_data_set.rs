@@ -46,7 +46,7 @@ impl<'e> NewDataSet<'e> {
 
     /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.
     pub fn add_log(&mut self, directory: NewLog, options: &LogOptions) -> Result<(), String> {
-        catalog::set_storage(&self.content, Some(&directory.locked.storage))?;
+        catalog::set_storage(&self.content, &directory.locked.storage)?;
         self.log = Some(Arc::new(LogStore::open_with(&directory.locked, self.server, options, JournalStart::Later)?));
         self.directory = Some(directory);
         Ok(())

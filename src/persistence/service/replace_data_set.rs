@@ -43,8 +43,6 @@ impl PersistenceService {
         match (is_on, on) {
             (true, false) => {
                 self.engine.change_feeds(|feeds| feeds.set_log(None));
-                // `None` cannot fail, because it writes nothing.
-                let _ = catalog::set_storage(&self.engine, None);
                 if let Some(log) = self.log.lock().take() {
                     // The files stay on the disk, with all changes up to now.
                     let _ = log.close();
@@ -57,7 +55,6 @@ impl PersistenceService {
                 Ok(()) => tracing::info!("The log is on and contains the whole data set."),
                 Err(error) => {
                     self.engine.change_feeds(|feeds| feeds.set_log(None));
-                    let _ = catalog::set_storage(&self.engine, None);
                     outcome = Err(error);
                 }
             },
@@ -78,7 +75,7 @@ impl PersistenceService {
         }
         let directory = LogDirectory::in_data_directory(&self.directory);
         let new = directory.create_new(directory.lock()?)?;
-        catalog::set_storage(engine, Some(&new.locked.storage))?;
+        catalog::set_storage(engine, &new.locked.storage)?;
         let log = Arc::new(LogStore::open(&new.locked, engine, &log_options(engine, &engine.config.load()))?);
         let mut pacer = CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT));
         initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;

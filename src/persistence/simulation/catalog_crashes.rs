@@ -22,7 +22,7 @@ use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 const SEEDS: u64 = 12;
 /// Number of requests for each seed. A restart follows each of them.
 const REQUESTS: usize = 6;
-/// Number of crashes that are checked for each request, besides the one at its end.
+/// Number of crash states that the test checks for each request.
 const CHECKED_CRASHES: usize = 4;
 
 /// The digest of the catalog, and the sequence number of each slot that has changes.
@@ -51,8 +51,9 @@ fn random_request(rng: &mut Rng) -> Vec<RequestWords> {
     requests
 }
 
-/// Runs a random request. Returns the disks that a kill or a power failure can leave meanwhile.
-fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rng) -> Vec<SimulatedDisk> {
+/// Runs a random request. Returns whether a disk error has refused it, and copies of the disk as after a kill or a power
+/// failure during the request.
+fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rng) -> (bool, Vec<SimulatedDisk>) {
     use DiskOperation::{Create, Rename, Sync, SyncDirectory, Write};
     let shared = Arc::new(Mutex::new((disk.clone(), Rng::from_seed(rng.next_u64()), Vec::new())));
     let observed = Arc::downgrade(&shared);
@@ -66,9 +67,9 @@ fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rn
         disk.plan_failure(operation, rng.below(4), 1, libc::EIO);
     }
     let requests = random_request(rng);
-    WorkerClients::new(server, 0).run(server, rng, &requests);
+    let (replies, _) = WorkerClients::new(server, 0).run(server, rng, &requests);
     disk.clear_failures();
-    take(&mut shared.lock().2)
+    (memchr::memmem::find(&replies, b"MISCONF").is_some(), take(&mut shared.lock().2))
 }
 
 fn run_seed(seed: u64, directory: &Path) {
@@ -89,9 +90,10 @@ fn run_seed(seed: u64, directory: &Path) {
         server.log.journal.make_durable().expect("nothing is wrong with the disk");
 
         let before = state_of(&server);
-        let mut images = run_with_crashes(&server, &disk, &mut rng);
+        let (is_refused, mut images) = run_with_crashes(&server, &disk, &mut rng);
         let after = state_of(&server);
         if !server.has_failed() {
+            assert!(!is_refused || after == before, "a refused request has changed {before:?} to {after:?}");
             // A change of the catalog is durable at once.
             let image = if before.0 == after.0 { disk.after_kill() } else { disk.after_crash(rng.next_u64()) };
             assert_eq!(recovered_state(&image, &mut rng), after);

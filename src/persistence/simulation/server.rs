@@ -25,9 +25,7 @@ use crate::log::directory_lock::DirectoryLock;
 use crate::log::extents::{PUNCH_UNITS_MIN, UNIT_BYTES};
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
-use crate::log::manifest;
 use crate::log::simulated_disk::SimulatedDisk;
-use crate::log::storage::Storage;
 use crate::persistence::catalog;
 use crate::persistence::checkpoint_tuning::CheckpointTuning;
 use crate::persistence::log_directory::LockedDirectory;
@@ -123,9 +121,7 @@ impl SimulatedServer {
         let storage = Arc::new(disk.clone());
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };
         let options = options(rng);
-        if !disk.file_names().is_ok_and(|names| names.iter().any(|name| name == manifest::FILE_NAME)) {
-            catalog::load_all(&engine, &locked)?;
-        }
+        catalog::load_if_new(&engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &engine, &options)?);
         engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&log) as _);
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));

@@ -9,7 +9,7 @@ use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
 use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
-use crate::commands::search::define::remove_keys;
+use crate::commands::search::define::{prepare_removal, remove_keys};
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
 use crate::commands::search::scan::Scan;
@@ -19,8 +19,7 @@ use crate::engine::search::SlotAccess;
 use crate::engine::search::exchange::Report;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::acl_check::AllowedKeys;
-use crate::execution::effects::log_stopped_error;
-use crate::execution::{CommandResult, Cx, redirect};
+use crate::execution::{CommandResult, Cx, effects, redirect};
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
 
@@ -73,6 +72,9 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(OTHER_CHANGE);
     }
     merge(cx, args, &definitions)?;
+    if cx.keyspace.pending_effects.includes_catalog() {
+        effects::propagate_early(cx)?;
+    }
     cx.reply.bulk(b"");
     Ok(())
 }
@@ -85,22 +87,21 @@ pub fn shard_merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// If the definitions remove an expired index, first removes the keys that a PURGE has not reached in time.
+/// If the definitions remove an expired index, also removes the keys that a PURGE has not reached in time.
 fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandResult {
     let newer = definitions.newer_than(&cx.engine().catalog.current().indexes);
+    let mut purged = Vec::new();
     for live in cx.engine().indexes.all().iter() {
         if let Some((ballot, last_id)) = live.announced_expiry()
             && newer.version(&ItemName::Index(live.name.clone())) == Some(ballot)
             && !cx.session.has_final_writes()
         {
-            remove_keys(cx, args, &live.name, last_id)?;
-            // The log gets the removals before the catalog changes. So after a crash, the expiry can run again.
-            if !cx.in_exec {
-                cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error))?;
-            }
+            purged.extend(prepare_removal(cx, args, &live.name, last_id)?);
         }
     }
-    merge_indexes(cx, &newer)
+    merge_indexes(cx, &newer)?;
+    remove_keys(cx, &purged);
+    Ok(())
 }
 
 /// FT._SHARD EXPIRING ballot index: if this change removes the index, its present keys must go with it.
@@ -114,7 +115,8 @@ pub fn shard_expiring(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// FT._SHARD PURGE ballot index: removes the keys of an index.
 pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let ballot = promised_ballot(cx, args)?;
-    remove_keys(cx, args, args[3], u64::MAX)?;
+    let keys = prepare_removal(cx, args, args[3], u64::MAX)?;
+    remove_keys(cx, &keys);
     cx.engine().indexes.shards.promise.lock().request(ballot, clock::steady_ms());
     cx.reply.bulk(b"");
     Ok(())

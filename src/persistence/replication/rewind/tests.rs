@@ -87,7 +87,7 @@ fn open_log(engine: &Arc<Engine>, disk: &SimulatedDisk) -> LogStore {
         refuse_truncated: false,
         sizes,
     };
-    catalog::load_all(engine, &directory).unwrap();
+    catalog::load_if_new(engine, &directory).unwrap();
     let log = LogStore::open(&directory, engine, &options).unwrap();
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
     engine.resume_replication(disk);

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use crate::base::{clock, directory, memory};
 use crate::engine::Engine;
 use crate::engine::replication::full_sync::unlinked_file;
+use crate::persistence::import;
 use crate::persistence::import::SyncHeader;
 use crate::persistence::load_progress::LoadProgressLogger;
 use crate::persistence::log_directory::LogDirectory;
@@ -20,7 +21,6 @@ use crate::persistence::log_store::{LogOptions, LogStore};
 use crate::persistence::replication::new_data_set::NewDataSet;
 use crate::persistence::replication::slot_copy_loader;
 use crate::persistence::service::{PersistenceService, log_options};
-use crate::persistence::{catalog, import};
 use crate::replication::incoming_sync::{ClientAccess, LoadPlan, ReplicaCondition, SyncError, SyncFormat};
 use crate::store::DbIndex;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -161,8 +161,6 @@ impl PersistenceService {
             feeds.set_log(None);
             (engine.keyspace.sequences(), was_position_stored)
         });
-        // This call writes nothing, so it cannot fail.
-        let _ = catalog::set_storage(engine, None);
         log.stop_checkpoints();
         if let Err(error) = log.close() {
             tracing::warn!("The old log, which will be replaced, has failed: {error}");
