@@ -17,6 +17,7 @@ use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::effects;
 use crate::resp::ReplyError;
 
 /// Runs `change` on the cluster state. Replies OK, or returns the error of `change`.
@@ -71,9 +72,14 @@ fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
         *set = Catalog::default();
         Ok(())
     });
+    // The caller saves `nodes.conf` next. After a crash, a primary with the old keys would claim their slots.
+    let stored = effects::propagate_early(cx).and_then(|()| {
+        let synced = cx.worker.effect_sink().map_or(Ok(()), |log| log.make_durable());
+        synced.map_err(|error| effects::log_stopped_error(cx, error))
+    });
     // The keys are gone, so the replication must end, even after an error.
     cx.engine().become_primary();
-    removed.map_err(|error| ReplyError::Bytes(error.to_string().into_bytes()))
+    removed.map_err(|error| ReplyError::Bytes(error.to_string().into_bytes())).and(stored)
 }
 
 /// CLUSTER REPLICATE (node-id | NO ONE)
