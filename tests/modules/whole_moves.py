@@ -163,6 +163,22 @@ def with_other_defaults(redis, cairn):
         assert primary.client.info("sync_full") == "1", replica.log()
 
 
+def change_indexes(primaries, replicas):
+    """Replicas with Redis follow each kind of change in a cluster of Cairn, without a full sync."""
+    changes = """FT.CREATE late PREFIX 1 late: SCHEMA a TEXT; FT.ALTER late SCHEMA ADD b TAG; FT.ALIASADD alias late
+    FT.SYNUPDATE late group one two; FT.DICTADD words one two; FT.DICTDEL words one; FT.CREATE gone SCHEMA c TAG
+    FT.DROPINDEX gone"""
+    full_syncs = [primary.client.info("sync_full") for primary in primaries]
+    for change in re.split("[;\n]", changes):
+        primaries[0].client(*change.split())
+    for primary, replica in zip(primaries, replicas, strict=True):
+        wait_for_replica(primary, replica)
+        assert sorted(re.findall(rb"[a-z]+", replica.client.raw("FT._LIST"))) == [b"documents", b"hashes", b"late"]
+        assert b"two" in replica.client.raw("FT.SYNDUMP", "alias")
+        assert replica.client.raw("FT.DICTDUMP", "words") == b"*1\r\n$3\r\ntwo\r\n"
+    assert [primary.client.info("sync_full") for primary in primaries] == full_syncs
+
+
 def as_cluster(redis, cairn, binary):
     def tool(*arguments):
         subprocess.run([Path(binary).with_name("cairn"), "cluster", *arguments], check=True, stdout=subprocess.DEVNULL)
@@ -198,6 +214,8 @@ def as_cluster(redis, cairn, binary):
                 for primary, replica in zip(primaries, replicas, strict=True):
                     tool("add", address(replica), address(primary), "--replica-of", primary.client("CLUSTER", "MYID"))
                     wait_until("the link is up", lambda it=replica: it.client.info("master_link_status") == "up")
+            if kind is redis:
+                change_indexes(primaries, replicas)
             expected = answers(primaries[0])
             for replica in replicas:
                 replica.client("CLUSTER", "FAILOVER")
