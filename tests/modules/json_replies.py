@@ -128,16 +128,26 @@ def has_failed_whole(replies, documents):
     return expected.startswith(b"-") and found == expected and of_redis != of_cairn == before
 
 
+def has_several_matches(command):
+    return any(mark in "".join(command[2:]) for mark in ("*", "..", ":", ",", "?"))
+
+
+def is_nested_clear(servers, command, replies, documents):
+    """Redis counts a cleared value twice, and fails at values inside a value that it has cleared. Then Cairn must
+    match a model instead."""
+    (expected, found), (before, of_redis, of_cairn) = replies, documents
+    has_failed_or_agrees = expected.startswith(b"-") or of_redis == of_cairn
+    is_nested = command[0] == "JSON.CLEAR" and has_several_matches(command) and of_redis != before
+    return is_nested and has_failed_or_agrees and has_cleared_each_once(servers, command[2], before, found, of_cairn)
+
+
 def is_known_difference(servers, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
     name, _, *arguments = command
-    has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
     descents = arguments[0].count("..") if name in DELETES and before != b"$-1\r\n" else 0
     is_nested_delete = descents > 1 or (descents == 1 and of_redis == of_cairn)
-    has_failed_or_agrees = expected.startswith(b"-") or of_redis == of_cairn
-    is_nested_clear = name == "JSON.CLEAR" and has_several and of_redis != before and has_failed_or_agrees
     has_long_float = name == "JSON.SET" and re.search(r"\d\.\d{16}", arguments[1])
     has_huge_integer = json_commands.has_huge_integer(command)
     return (
@@ -145,10 +155,9 @@ def is_known_difference(servers, command, replies, documents):
         or (found == expected and has_huge_integer and differ_only_in_huge_numbers(of_redis, of_cairn))
         # Redis can miss the last digit of a long float. Python reads it exactly.
         or (found == expected == b"+OK\r\n" and has_long_float and parse(of_cairn) == [json.loads(arguments[1])])
-        # Redis counts a cleared value twice, and fails at values inside a value that it has cleared.
-        or (is_nested_clear and has_cleared_each_once(servers, arguments[0], before, found, of_cairn))
+        or is_nested_clear(servers, command, replies, documents)
         # Redis replies for another one of several arrays.
-        or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
+        or (of_redis == of_cairn and has_several_matches(command) and is_dot_path and name in ARRAY_WRITES)
         # If a path selects an element twice, Redis also deletes the next one. It can also miscount nested values.
         or (is_nested_delete and has_deleted_each_once(servers, arguments[0], found, of_cairn))
     )
@@ -185,7 +194,8 @@ def compare(cairn, redis, commands, lines):
         is_known = is_known_difference(servers, command, (expected, found), (before, after, own))
         if not is_known:
             expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
-            is_known = has_failed_whole((expected, found), (before, after, own))
+            replies, documents = (expected, found), (before, after, own)
+            is_known = has_failed_whole(replies, documents) or is_nested_clear(servers, command, replies, documents)
         if not is_known and (expected, after) != (found, own):
             cells = (str(one)[:300] for one in (command, before, expected, after, found, own))
             yield "RESP{} {}\n  before {}\n  Redis  {} {}\n  Cairn  {} {}".format(protocol, *cells)
