@@ -25,7 +25,7 @@ pub(super) fn change_catalog<R>(
     let was_in_doubt = pending.set_position_in_doubt(true);
     let result = work(&engine.catalog).map_err(|error| {
         pending.set_position_in_doubt(was_in_doubt);
-        if matches!(error, CatalogError::Write(_)) && cx.in_exec && !cx.session.must_obey() {
+        if matches!(error, CatalogError::Write(_)) && cx.in_exec && cx.session.undoes_refused_writes() {
             tracing::warn!("A write of a transaction or script has failed: {error}");
             pending.refuse(JournalError::Catalog);
         }

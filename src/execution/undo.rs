@@ -16,7 +16,7 @@ use crate::log::journal_health::JournalError;
 
 /// If the log has refused a write, undoes the running transaction or script and returns the error of the log.
 ///
-/// Returns `None` if nothing was undone. Commands from a primary are never undone: `copy_check` handles their failures.
+/// Returns `None` if nothing was undone. On a replica, `copy_check` handles the failure afterwards.
 #[inline]
 pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
     cx.keyspace.pending_effects.refusal().filter(|refusal| try_undo(cx, *refusal))
@@ -29,7 +29,7 @@ fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let has_changed_catalog = pending.includes_catalog() && cx.engine().catalog.has_uncommitted_changes();
     // A script may handle the refusal of its first write itself, as in Redis.
     let is_first_of_script = sequences.is_empty() && !has_changed_catalog && cx.command.has(RUNS_SCRIPT);
-    if is_first_of_script || refusal == JournalError::Failed || cx.session.must_obey() {
+    if is_first_of_script || refusal == JournalError::Failed || !cx.session.undoes_refused_writes() {
         return false;
     }
     let outcome = undo(cx, sequences);

@@ -697,6 +697,39 @@ fn a_transaction_is_undone_if_the_catalog_does_not_fit() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
+fn a_replica_undoes_a_transaction_that_does_not_fit() {
+    let Some(disk) = small_disk("a_replica_undoes_a_transaction", IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let primary = Server::start();
+    let mut at_primary = primary.client();
+    let options = ["--dir", path.to_str().expect("UTF-8")];
+    let mut replica = Server::start_on(&messages, &options);
+    let follow = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    // The first transaction has no space for the catalog. The second one has no space for its copies.
+    let copies: String = (0..IMAGE_BYTES >> 20).map(|number| format!("\nCOPY large copy:{number}")).collect();
+    for (change, free_bytes) in [("\nFT.DROPINDEX index DD", 0), (&copies, 8 << 20)] {
+        check(&mut at_primary, "FLUSHALL\nFT.CREATE index SCHEMA tag TAG\nHSET document tag a\nSET count 1");
+        check(&mut replica.client(), &follow);
+        check(&mut at_primary, "SETRANGE large 1048576 x\nWAIT 1 0 => :1");
+        disk.fill_up_to(free_bytes);
+        // Only one server runs at a time, because a full sync would replace the state that this test checks.
+        replica.signal("STOP");
+        check(&mut at_primary, &format!("MULTI\nINCR count{change}\nINCR count\nEXEC"));
+        primary.signal("STOP");
+        replica.signal("CONT");
+        wait_until("the replica has undone it", || replica.log().contains("was undone"));
+        let old_state = "GET count => \"1\"\nDBSIZE => :3\nFT._LIST => [_]";
+        check(&mut replica.client(), old_state);
+        replica.kill();
+        replica = Server::start_on(&messages, &options);
+        check(&mut replica.client(), old_state);
+        disk.empty();
+        primary.signal("CONT");
+    }
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_large_script_leaves_space_for_its_checkpoint() {
     const SCRIPT: &str = "for i = 1, 3000 do redis.call('copy', KEYS[1], 'copy' .. i) end";
     let Some(disk) = small_disk("a_large_script_leaves_space", 200 << 20) else { return };

@@ -332,6 +332,12 @@ impl Session {
         self.is_loading_file || self.relay_buffer.is_some()
     }
 
+    /// Returns true if a transaction or script is undone after the disk has refused one of its writes. An import or a
+    /// move needs no undo, because it fails as a whole.
+    pub fn undoes_refused_writes(&self) -> bool {
+        !self.is_loading_file && self.slot_import.is_none()
+    }
+
     /// Returns true if the client is a replica that receives the stream or waits for it.
     pub fn is_connected_replica(&self) -> bool {
         self.replica.is_some() && self.handle.kind() == ClientKind::Replica
