@@ -311,6 +311,27 @@ def move_epsilon(start_source, start_target):
             )
 
 
+def has_key(server, key):
+    return server.client.raw("EXISTS", key) == b":1\r\n"
+
+
+def drop_temporary_indexes(cairn, redis):
+    """Redis deletes the keys of a temporary index with each drop. It follows Cairn directly, and through a replica."""
+    with cairn() as primary, cairn() as middle, redis() as direct, redis() as chained:
+        for replica, source in ((middle, primary), (direct, primary), (chained, middle)):
+            follow(replica, source)
+        # The keys that stay, and the number of full syncs from `middle`.
+        for drop, key_count, sync_count in (("FT.DROPINDEX t", b"0", "1"), ("FT.DROP t KEEPDOCS", b"1", "2")):
+            for line in ("FT.CREATE t TEMPORARY 3600 SCHEMA a TAG", "HSET key a x", drop):
+                primary.client(*line.split())
+            primary.client("SET", drop, "done")
+            for replica in (direct, chained):
+                wait_until("the replica has all writes", partial(has_key, replica, drop))
+                assert replica.client("EXISTS", "key") == key_count, drop
+            assert middle.client.info("sync_full") == sync_count, drop
+    print("ok  temporary indexes", flush=True)
+
+
 def main():
     binary, modules = sys.argv[1:]
     no_delay = ("--repl-diskless-sync-delay", 0)
@@ -331,6 +352,7 @@ def main():
     export(binary, "redis8", redis, cairn_replies)
     move_epsilon(cairn, redis)
     move_epsilon(redis, cairn)
+    drop_temporary_indexes(cairn, redis)
     # Redis Stack has another default scorer, other counts in FT.AGGREGATE, and fewer fields in FT.INFO.
     # So each target must reply like a server of its own kind that got the commands from a client.
     move(
@@ -341,7 +363,7 @@ def main():
     )
     move("Cairn to Redis Stack", cairn, stack, stack_replies)
     export(binary, "redis-stack", stack, stack_replies)
-    print("9 passed, 0 failed")
+    print("10 passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -164,7 +164,7 @@ def with_other_defaults(redis, cairn):
 
 
 def change_indexes(primaries, replicas):
-    """Replicas with Redis follow each kind of change in a cluster of Cairn, without a full sync."""
+    """Redis follows each kind of change in a cluster of Cairn. Only a temporary index costs a full sync."""
     changes = """FT.CREATE late PREFIX 1 late: SCHEMA a TEXT; FT.ALTER late SCHEMA ADD b TAG; FT.ALIASADD alias late
     FT.SYNUPDATE late group one two; FT.DICTADD words one two; FT.DICTDEL words one; FT.CREATE gone SCHEMA c TAG
     FT.DROPINDEX gone"""
@@ -177,6 +177,18 @@ def change_indexes(primaries, replicas):
         assert b"two" in replica.client.raw("FT.SYNDUMP", "alias")
         assert replica.client.raw("FT.DICTDUMP", "words") == b"*1\r\n$3\r\ntwo\r\n"
     assert [primary.client.info("sync_full") for primary in primaries] == full_syncs
+
+    # Redis deletes the keys of a temporary index with each drop.
+    keys = [f"session:{tag}" for tag in TAGS]
+    primaries[0].client("FT.CREATE", "sessions", "TEMPORARY", 3600, "PREFIX", 1, "session:", "SCHEMA", "a", "TAG")
+    for key in keys:
+        call(primaries[0].client, ("HSET", key, "a", "x"))
+    for change in ("FT.ALTER sessions SCHEMA ADD b TAG", "FT.DROP sessions KEEPDOCS"):
+        primaries[0].client(*change.split())
+        for primary, replica in zip(primaries, replicas, strict=True):
+            wait_for_replica(primary, replica)
+            wait_until("the link is up", lambda it=replica: it.client.info("master_link_status") == "up")
+            assert replica.client("DBSIZE") == primary.client("DBSIZE"), change
 
 
 def as_cluster(redis, cairn, binary):

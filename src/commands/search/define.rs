@@ -8,20 +8,14 @@ use cairn_search::{Change, Definition, DefinitionError, Definitions, Dictionary,
 
 use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
-use super::matches::keys_up_to;
+use super::purge::{NO_PERMISSION_FOR_KEY, prepare_removal, protect_kept_keys, remove_keys};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
-use crate::base::key_slot::SlotId;
 use crate::base::{clock, random};
-use crate::commands::catalog::{change_indexes, include_catalog, merge_indexes};
-use crate::config::special_values::KeyspaceEvents;
-use crate::engine::propagation::effect::{Effect, del_effect_bytes};
+use crate::commands::catalog::{change_indexes, merge_indexes};
 use crate::execution::acl_check::AllowedKeys;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
-use crate::store::indexer::INDEXED_DB;
-use crate::store::lazyfree;
 use crate::types::features::Feature;
 
 /// Each write of a key tests the prefixes of all indexes, and each change of a definition saves all definitions.
@@ -30,7 +24,6 @@ const INDEXES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 1_000_000;
 /// Each word of a group has a copy of its name.
 const GROUP_BYTES_MAX: usize = 256;
-const NO_PERMISSION_FOR_KEY: ReplyError = ReplyError::new("NOPERM No permissions to access a key");
 
 /// What a command does if it has nothing to change, for example because the index already exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,18 +120,22 @@ fn run(
             engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
         }
         let purged = plan.purged.map_or(Ok(Vec::new()), |name| prepare_removal(cx, args, &name, u64::MAX))?;
+        let dropped = plan.changes.iter().filter(|(_, item)| item.is_none() || layout.is_some());
+        protect_kept_keys(cx, dropped.map(|(name, _)| name), &purged);
         if layout.is_some() {
             merge_indexes(
                 cx,
                 &catalog.indexes.with_new_versions(plan.changes, clock::unix_ms(), random::below(u64::MAX)),
             )?;
+            remove_keys(cx, &purged);
         } else {
             engine.on_newer_write(Feature::Search);
             change_indexes(cx, |indexes| indexes.apply(plan.changes))?;
+            // Replicas get the DELs first. So `protect_kept_keys` finds no keys there.
+            remove_keys(cx, &purged);
             let command: Vec<&[u8]> = plan.command.iter().map(Vec::as_slice).collect();
             cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);
         }
-        remove_keys(cx, &purged);
     }
     Ok(())
 }
@@ -374,36 +371,5 @@ impl Planner {
             Ok(index)
         };
         indexes.iter().filter(|index| index.aliases.contains(alias)).map(without).collect()
-    }
-}
-
-/// Returns the keys of the documents up to an id, and reserves the log space for [`remove_keys`]. Fails if the user may
-/// not remove one of them. The caller can then change the catalog, which is stored together with the removal.
-pub(super) fn prepare_removal(
-    cx: &mut Cx<'_>,
-    args: &[&[u8]],
-    name: &[u8],
-    last_id: u64,
-) -> Result<Vec<Vec<u8>>, ReplyError> {
-    require_indexed_keys(cx)?;
-    let keys = keys_up_to(cx, &cx.engine().indexes.find(name).ok_or(NO_INDEX)?, last_id)?;
-    let allowed = AllowedKeys::of_call(cx.session, cx.command, args, WRITE);
-    if allowed.is_some_and(|allowed| !keys.iter().all(|key| allowed.contains(key, WRITE))) {
-        return Err(NO_PERMISSION_FOR_KEY);
-    }
-    reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
-    cx.keyspace.effect = Effect::Commands(Vec::new());
-    include_catalog(cx);
-    Ok(keys)
-}
-
-/// Removes the keys that [`prepare_removal`] has returned.
-pub(super) fn remove_keys(cx: &mut Cx<'_>, keys: &[Vec<u8>]) {
-    for key in keys {
-        if let Some(entry) = cx.keyspace.remove(key) {
-            lazyfree::free_entry(entry);
-            cx.keyspace.notify(KeyspaceEvents::GENERIC, "del", key);
-            cx.keyspace.add_effect(SlotId::of_key(key), INDEXED_DB, &[b"DEL", key]);
-        }
     }
 }

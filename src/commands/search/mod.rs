@@ -18,6 +18,7 @@ mod hits;
 mod hybrid;
 mod info;
 mod matches;
+mod purge;
 mod request;
 mod scan;
 mod selection;

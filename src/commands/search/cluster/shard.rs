@@ -9,9 +9,9 @@ use crate::acl::selector::READ;
 use crate::base::clock;
 use crate::commands::catalog::merge_indexes;
 use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
-use crate::commands::search::define::{prepare_removal, remove_keys};
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
+use crate::commands::search::purge::{prepare_removal, protect_kept_keys, remove_keys};
 use crate::commands::search::scan::Scan;
 use crate::commands::search::task::Task;
 use crate::commands::search::{NO_INDEX, series};
@@ -99,6 +99,7 @@ fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandR
             purged.extend(prepare_removal(cx, args, &live.name, last_id)?);
         }
     }
+    protect_kept_keys(cx, newer.changes().map(|(name, _)| name), &purged);
     merge_indexes(cx, &newer)?;
     remove_keys(cx, &purged);
     Ok(())
