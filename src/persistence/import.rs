@@ -175,11 +175,10 @@ pub fn import_into_log(
     let (name, started_ms) = (source.name(), clock::unix_ms());
     tracing::info!("The log is empty. Importing {name}");
     engine.persistence.begin_loading(source.bytes());
-    let marked = match &source {
-        ImportSource::AppendOnly(_) => first_aof_file(directory, config)?
-            .filter(|first| warn_if_not_marked(first, import_state::mark_importing(first))),
-        ImportSource::Snapshot(_) => None,
-    };
+    // Append-only files become outdated also if a newer snapshot is imported instead.
+    let marked = first_aof_file(directory, config)?
+        .filter(|first| !import_state::read_state(first).is_ok_and(|state| state == ImportState::Imported))
+        .filter(|first| warn_if_not_marked(first, import_state::mark_importing(first)));
     let imported = read_data_set(source, engine).inspect_err(|_| {
         // The threads of the log must stop before its directory is removed.
         let _ = log.close();

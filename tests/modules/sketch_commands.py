@@ -193,15 +193,28 @@ def follow_unusual_writes(redis, cairn):
         assert [replica.client("TDIGEST.MAX", key) for key in "abc"] == 3 * [b"7"]
 
 
+def follow_failed_writes(redis, cairn):
+    """Redis replicates some writes that have failed in part. Each word of each edge case is made invalid in turn."""
+    with redis() as primary, cairn() as replica:
+        follow(replica, primary)
+        for words in map(str.split, ["SET s x", *re.split("; |\n", EDGES.strip())]):
+            primary.client.raw(*words)
+            for place in range(2, len(words)):
+                primary.client.raw(*words[:place], "-x", *words[place + 1 :])
+        assert primary.client("WAIT", 1, 10_000) == b"1", replica.log()
+        assert primary.client.info("sync_full") == "1", replica.log()
+
+
 def main():
     binary, modules = sys.argv[1:]
     no_delay = ("--repl-diskless-sync-delay", 0)
     cairn, redis = partial(Server, binary, *no_delay), partial(redis_with_sketches, modules, *no_delay)
     compare_edges(redis, cairn)
     follow_unusual_writes(redis, cairn)
+    follow_failed_writes(redis, cairn)
     move("Redis to Cairn", partial(redis, "--appendonly", "yes"), cairn)
     move("Cairn to Redis", cairn, redis, partial(export_file, binary))
-    print("4 passed, 0 failed")
+    print("5 passed, 0 failed")
 
 
 if __name__ == "__main__":

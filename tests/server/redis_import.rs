@@ -198,6 +198,9 @@ fn of_a_snapshot_and_append_only_files_the_newer_ones_are_imported() {
         let kept = kept_snapshots(&directory);
         assert_eq!(kept.len(), usize::from(!is_snapshot_newer), "{kept:?}");
         assert!(kept.iter().all(|kept| fs::read(kept).unwrap() == snapshot));
+        drop(server);
+        let mut refused = Server::spawn_redis_on(&directory, &["--appendonly", "yes"]);
+        assert_eq!(refused.wait_exit(), Some(1), "Redis must not load its old files: {}", refused.log());
     }
 }
 
@@ -373,6 +376,18 @@ fn keys_expire_only_after_the_whole_file_is_loaded() {
 }
 
 /// Old versions of Redis could save empty collections. Redis ignores them when it loads the file, and so does Cairn.
+#[test]
+fn a_partly_failed_write_to_a_top_k_is_repeated_as_in_redis() {
+    let directory = DataDirectory::new();
+    let lines = ["SELECT 0", "TOPK.RESERVE top 2", "TOPK.INCRBY top a 5 b 100001 c 1", "TOPK.INCRBY top a x"];
+    fs::write(directory.path("appendonly.aof"), append_only_file(&lines)).unwrap();
+    let server = Server::start_on(&directory, &[]).kill_and_restart(&directory, &[]);
+    check(
+        &mut server.client(),
+        "TOPK.INCRBY top a 1 b x => contains \"increment\"\nTOPK.COUNT top a b c => [:5 :0 :0]",
+    );
+}
+
 #[test]
 fn empty_collections_are_ignored() {
     let body =

@@ -56,7 +56,10 @@ pub fn incrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(args)) };
     let pairs =
         pairs.iter().map(|[item, increment]| Ok((*item, parse_in(increment, 0..=INCREMENT_MAX, ERRORS)? as u32)));
-    add_all(cx, args[1], pairs.collect::<Result<SmallVec<[_; 8]>, ReplyError>>()?.into_iter())
+    // Redis adds the items before an invalid increment, and logs and replicates the whole command.
+    let pairs: SmallVec<[_; 8]> =
+        if is_final(cx) { pairs.map_while(Result::ok).collect() } else { pairs.collect::<Result<_, ReplyError>>()? };
+    add_all(cx, args[1], pairs.into_iter())
 }
 
 /// TOPK.QUERY key item [item ...]
