@@ -107,6 +107,7 @@ fn a_restore_brings_back_the_indexes_that_were_removed_later() {
     check(&mut client, &format!("FT.CREATE gone SCHEMA a TAG\nFT.DROPINDEX gone\n{SAMPLE}"));
     let (moment, address) = (crate::backup::moment(), format!("127.0.0.1:{}", server.port()));
     check(&mut client, "FLUSHALL\nFT._LIST => []\nFT.CREATE later TEMPORARY 3600 SCHEMA a TAG");
+    check(&mut client, "FT.CREATE products SCHEMA other TAG");
     cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &moment]).expect(0, "4 keys");
     cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "Restored 4 keys");
     assert_has_sample(&server);

@@ -49,8 +49,8 @@ pub(super) fn note(storage: &Arc<dyn Storage>, items: &[Vec<u8>], time_ms: u64) 
     }
 }
 
-/// Adds each item that was removed after the Unix time `moment_ms`, unless its name is in use again. Removes the
-/// temporary indexes, because they would delete restored keys.
+/// Adds each item that was removed after the Unix time `moment_ms`, in place of a newer one with its name. Removes
+/// the temporary indexes, because they would delete restored keys.
 pub fn prepare_restore(storage: &dyn Storage, moment_ms: u64, definitions: &mut Definitions) {
     let item_of = |entry: &Vec<u8>| {
         let (time, stored) = entry.split_first_chunk()?;
@@ -58,9 +58,8 @@ pub fn prepare_restore(storage: &dyn Storage, moment_ms: u64, definitions: &mut 
     };
     // If a name was removed twice, use the first removal. The last change wins, so reverse the entries.
     let items = entries(storage).iter().rev().filter_map(item_of).collect::<Vec<_>>().into_iter();
-    let missing = items.filter(|item| definitions.item(&item.name()).is_none_or(is_temporary));
     let removals = definitions.items().filter(|item| is_temporary(item)).map(|item| (item.name(), None));
-    let changes = removals.chain(missing.map(|item| (item.name(), Some(item)))).collect();
+    let changes = removals.chain(items.map(|item| (item.name(), Some(item)))).collect();
     if definitions.highest_version() == Default::default() {
         definitions.apply(changes);
     } else {
