@@ -77,13 +77,16 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
     result.and_then(|()| cx.keyspace.propagate()).map_err(|error| log_stopped_error(cx, error))
 }
 
-/// Propagates the pending effects before the handler returns. In a transaction or script, does nothing.
-pub fn propagate_early(cx: &mut Cx<'_>) -> Result<(), ReplyError> {
+/// Propagates the pending effects before the handler returns, and waits until the log is on the disk. In a transaction
+/// or script, does nothing.
+pub fn propagate_durably(cx: &mut Cx<'_>) -> Result<(), ReplyError> {
     if cx.in_exec {
         return Ok(());
     }
     cx.worker.mark_propagated();
-    cx.keyspace.propagate().map_err(|error| log_stopped_error(cx, error))
+    let stored =
+        cx.keyspace.propagate().and_then(|()| cx.worker.effect_sink().map_or(Ok(()), EffectSink::make_durable));
+    stored.map_err(|error| log_stopped_error(cx, error))
 }
 
 /// Gives the replicas a command, for a handler that gives the log other effects itself.

@@ -73,10 +73,7 @@ fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
         Ok(())
     });
     // The caller saves `nodes.conf` next. After a crash, a primary with the old keys would claim their slots.
-    let stored = effects::propagate_early(cx).and_then(|()| {
-        let synced = cx.worker.effect_sink().map_or(Ok(()), |log| log.make_durable());
-        synced.map_err(|error| effects::log_stopped_error(cx, error))
-    });
+    let stored = effects::propagate_durably(cx);
     // The keys are gone, so the replication must end, even after an error.
     cx.engine().become_primary();
     removed.map_err(|error| ReplyError::Bytes(error.to_string().into_bytes())).and(stored)

@@ -12,7 +12,7 @@ use super::purge::{NO_PERMISSION_FOR_KEY, prepare_removal, protect_kept_keys, re
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::{clock, random};
-use crate::commands::catalog::{change_indexes, merge_indexes};
+use crate::commands::catalog::{change_indexes, include_catalog, merge_indexes};
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -119,9 +119,13 @@ fn run(
         if plan.changes.iter().any(|(_, item)| item.as_ref().is_some_and(Item::needs_redis_8)) {
             engine.begin_newer_write(Feature::Redis8Commands, cx.session)?;
         }
-        let purged = plan.purged.map_or(Ok(Vec::new()), |name| prepare_removal(cx, args, &name, u64::MAX))?;
-        let dropped = plan.changes.iter().filter(|(_, item)| item.is_none() || layout.is_some());
-        protect_kept_keys(cx, dropped.map(|(name, _)| name), &purged);
+        let purged = if let Some(name) = &plan.purged {
+            prepare_removal(cx, args, name, u64::MAX).inspect(|_| include_catalog(cx))?
+        } else {
+            let dropped = plan.changes.iter().filter(|(_, item)| item.is_none() || layout.is_some());
+            protect_kept_keys(cx, dropped.map(|(name, _)| name), &[]);
+            Vec::new()
+        };
         if layout.is_some() {
             merge_indexes(
                 cx,
@@ -131,7 +135,8 @@ fn run(
         } else {
             engine.on_newer_write(Feature::Search);
             change_indexes(cx, |indexes| indexes.apply(plan.changes))?;
-            // Replicas get the DELs first. So `protect_kept_keys` finds no keys there.
+            // Send the DELs before the drop. Then a Cairn replica finds an empty index, and its Redis replicas need no
+            // full sync.
             remove_keys(cx, &purged);
             let command: Vec<&[u8]> = plan.command.iter().map(Vec::as_slice).collect();
             cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, &command);

@@ -8,7 +8,6 @@ use super::matches::keys_up_to;
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::WRITE;
 use crate::base::key_slot::SlotId;
-use crate::commands::catalog::include_catalog;
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::{Effect, del_effect_bytes};
 use crate::execution::Cx;
@@ -22,7 +21,7 @@ use crate::types::features::Feature;
 pub(super) const NO_PERMISSION_FOR_KEY: ReplyError = ReplyError::new("NOPERM No permissions to access a key");
 
 /// Returns the keys of the documents up to an id, and reserves the log space for [`remove_keys`]. Fails if the user may
-/// not remove one of them. The caller can then change the catalog, which is stored together with the removal.
+/// not remove one of them. Changes no key, so the caller can still fail.
 pub(super) fn prepare_removal(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
@@ -37,7 +36,6 @@ pub(super) fn prepare_removal(
     }
     reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
     cx.keyspace.effect = Effect::Commands(Vec::new());
-    include_catalog(cx);
     Ok(keys)
 }
 
@@ -52,12 +50,14 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, keys: &[Vec<u8>]) {
     }
 }
 
-/// Call this before the replicas get a drop of these indexes. In a cluster, Redis gets each change as a drop and a new
-/// definition.
+/// Forces a full sync of Redis replicas if one of these indexes is temporary, and has keys that are not in `purged`.
+/// Redis would delete these keys with the drop of the index.
 ///
-/// Redis deletes all keys of a temporary index with each drop. So if such an index has keys besides `purged`, replicas
-/// with Redis must take a full sync instead.
+/// Call this before a drop is propagated. In a cluster, Redis gets each change as a drop and a new definition.
 pub(super) fn protect_kept_keys<'n>(cx: &mut Cx<'_>, names: impl Iterator<Item = &'n ItemName>, purged: &[Vec<u8>]) {
+    if cx.session.relay_buffer.is_none() && !cx.keyspace.pending_effects.are_replicated() {
+        return;
+    }
     let engine = cx.engine();
     for name in names {
         let ItemName::Index(name) = name else { continue };
@@ -65,7 +65,10 @@ pub(super) fn protect_kept_keys<'n>(cx: &mut Cx<'_>, names: impl Iterator<Item =
             continue;
         };
         let purged: HashSet<&Vec<u8>> = purged.iter().collect();
-        if !keys_up_to(cx, &live, u64::MAX).is_ok_and(|keys| keys.iter().all(|key| purged.contains(key))) {
+        // Do not wait for an incomplete index, because the command holds all slots.
+        let is_emptied = live.is_complete()
+            && keys_up_to(cx, &live, u64::MAX).is_ok_and(|keys| keys.iter().all(|key| purged.contains(key)));
+        if !is_emptied {
             return engine.on_newer_write(Feature::OwnWrites);
         }
     }

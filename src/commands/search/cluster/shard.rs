@@ -7,7 +7,7 @@ use cairn_search::{Decoder, Definitions, ItemName, Version};
 use super::messages::{Question, ShardAnswer, Subject};
 use crate::acl::selector::READ;
 use crate::base::clock;
-use crate::commands::catalog::merge_indexes;
+use crate::commands::catalog::{include_catalog, merge_indexes};
 use crate::commands::search::call::{Call, Deadline, Runner, run_on_worker_or_in};
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
@@ -72,8 +72,9 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(OTHER_CHANGE);
     }
     merge(cx, args, &definitions)?;
+    // If the change also removes keys, it is not committed yet.
     if cx.keyspace.pending_effects.includes_catalog() {
-        effects::propagate_early(cx)?;
+        effects::propagate_durably(cx)?;
     }
     cx.reply.bulk(b"");
     Ok(())
@@ -97,6 +98,7 @@ fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandR
             && !cx.session.has_final_writes()
         {
             purged.extend(prepare_removal(cx, args, &live.name, last_id)?);
+            include_catalog(cx);
         }
     }
     protect_kept_keys(cx, newer.changes().map(|(name, _)| name), &purged);
@@ -118,6 +120,8 @@ pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let ballot = promised_ballot(cx, args)?;
     let keys = prepare_removal(cx, args, args[3], u64::MAX)?;
     remove_keys(cx, &keys);
+    // The drop of the index follows. A power failure must not bring the keys back without it.
+    effects::propagate_durably(cx)?;
     cx.engine().indexes.shards.promise.lock().request(ballot, clock::steady_ms());
     cx.reply.bulk(b"");
     Ok(())
