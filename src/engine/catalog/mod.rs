@@ -130,7 +130,7 @@ impl CatalogStore {
     /// Returns the catalog for a restore to the Unix time `moment_ms`.
     pub fn for_moment(&self, moment_ms: u64) -> Catalog {
         let file = self.file.lock();
-        let mut catalog = (*self.current()).clone();
+        let mut catalog = (*self.committed()).clone();
         file.iter().for_each(|file| removed::prepare_restore(&*file.storage, moment_ms, &mut catalog.indexes));
         catalog
     }
