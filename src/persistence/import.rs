@@ -175,7 +175,7 @@ pub fn import_into_log(
     let (name, started_ms) = (source.name(), clock::unix_ms());
     tracing::info!("The log is empty. Importing {name}");
     engine.persistence.begin_loading(source.bytes());
-    // Append-only files become outdated also if a newer snapshot is imported instead.
+    // The import of a newer snapshot also makes the append-only files outdated.
     let marked = first_aof_file(directory, config)?
         .filter(|first| !import_state::read_state(first).is_ok_and(|state| state == ImportState::Imported))
         .filter(|first| warn_if_not_marked(first, import_state::mark_importing(first)));

@@ -121,7 +121,7 @@ impl CatalogFile {
         let storage = &self.storage;
         *self = match self.stage {
             Stage::Idle => {
-                // After an error, `file` may have lost its name. So the next change must write a new file, too.
+                // After an error, the rename may already have replaced `file`. So the next change must write a new file.
                 self.rewrite_at = 0;
                 let end = write(codes, storage)?;
                 CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end)
@@ -189,7 +189,7 @@ fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Resu
     written.map(|()| file).inspect_err(|_| _ = storage.remove(&new_name))
 }
 
-/// Returns true for a file of the catalog that only a crash leaves behind, and that never counts.
+/// Returns true for a temporary file of the catalog. A start removes such files.
 pub(super) fn is_leftover(name: &str) -> bool {
     let is_own = |stem| [FILE_NAME, PENDING_FILE_NAME, removed::FILE_NAME].contains(&stem);
     name == PENDING_FILE_NAME || name.strip_suffix(".new").is_some_and(is_own)

@@ -1,4 +1,4 @@
-//! Stores the catalog and the keys of a transaction together: after a crash, both have its changes or neither has.
+//! Stores the catalog and the keys of a transaction together. After a crash, all its changes survive, or none.
 //!
 //! The log decides whether a transaction is committed. The new catalog stays in a separate file until the log has the
 //! records:
@@ -12,7 +12,8 @@
 //! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
 //! transaction without records skips this step.
 //!
-//! Steps 2 and 3 need no new disk space. An error in them makes the log fail, because the memory already has the changes.
+//! The renames need no disk space, and the space for the records is reserved. An error in step 2 or 3 makes the log
+//! fail, because the memory already has the changes.
 
 use std::io;
 use std::sync::Arc;
@@ -106,7 +107,7 @@ fn store_with_records(
         })
     };
     let prepared = first_record.map(|first| prepared_name(first.slot.expect("each change has a slot"), first.sequence));
-    // A failed log may have refused the writes of this transaction. Then its catalog must not count either.
+    // If the log has failed, it may lack the records. Then the next start must use the old catalog.
     let renamed = if log.has_failed() {
         Err(JournalError::Failed)
     } else {
@@ -138,7 +139,7 @@ fn is_committed(name: &str, last_sequence: LastSequence<'_>) -> bool {
 
 /// Completes or drops a transaction that a crash has interrupted. Needs no disk space.
 ///
-/// Call this before the sequence numbers of the log change. A new record could reuse the number of a lost record.
+/// Call this before the log gets new records or sequence numbers. A new record can reuse the number of a lost record.
 pub fn recover(storage: &dyn Storage, last_sequence: LastSequence<'_>) -> io::Result<()> {
     for name in storage.file_names()? {
         if is_committed(&name, last_sequence) {

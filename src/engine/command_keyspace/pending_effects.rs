@@ -2,6 +2,7 @@
 //!
 //! Most commands have one effect, which is propagated at once. Two kinds of effects are collected first: the effects of
 //! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
+//! Changes of the catalog can belong to the collected effects, too.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +90,7 @@ impl<'a> PendingEffects<'a> {
     }
 
     /// See [`Propagator::set_position_in_doubt`]. If the effects include the catalog,
-    /// [`PendingEffects::discard`] restores the first value.
+    /// [`PendingEffects::discard`] restores the value from before the transaction.
     pub fn set_position_in_doubt(&mut self, is_in_doubt: bool) -> bool {
         let was_in_doubt = self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt));
         if let Some(collected) = self.collected.as_mut().filter(|collected| collected.includes_catalog) {
@@ -107,11 +108,11 @@ impl<'a> PendingEffects<'a> {
         }
     }
 
-    // ---- undo ---------------------------------------------------------------------------------------------------
-
     pub fn includes_catalog(&self) -> bool {
         self.collected.as_ref().is_some_and(|collected| collected.includes_catalog)
     }
+
+    // ---- undo ---------------------------------------------------------------------------------------------------
 
     /// Returns the sequence number that each changed slot had before the transaction.
     pub fn old_sequences(&self) -> BTreeMap<SlotId, u64> {

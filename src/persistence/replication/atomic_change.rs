@@ -210,6 +210,7 @@ impl EffectSink for RecordBuffer {
         self.journal.has_failed()
     }
 
+    /// Leaves out the buffered records. Only [`AtomicChange::publish`] stores them.
     fn make_durable(&self) -> Result<(), JournalError> {
         self.journal.make_durable()
     }

@@ -51,8 +51,7 @@ fn random_request(rng: &mut Rng) -> Vec<RequestWords> {
     requests
 }
 
-/// Runs a random request. Returns whether a disk error has refused it, and copies of the disk as after a kill or a power
-/// failure during the request.
+/// Runs a random request. Returns true if a disk error refused it. Also returns copies of the disk after simulated crashes.
 fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rng) -> (bool, Vec<SimulatedDisk>) {
     use DiskOperation::{Create, Rename, Sync, SyncDirectory, Write};
     let shared = Arc::new(Mutex::new((disk.clone(), Rng::from_seed(rng.next_u64()), Vec::new())));
