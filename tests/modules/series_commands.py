@@ -259,6 +259,8 @@ def check_refused_sample(redis, cairn):
     """A replica must report a sample of TS.MADD that it cannot add."""
     redis.client("TS.CREATE", "refused")
     follow(cairn, redis)
+    # After a partial sync, the link is up before the replica has the series.
+    assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
     cairn.client("CONFIG", "SET", "replica-read-only", "no")
     cairn.client("TS.ADD", "refused", 1, 1)
     redis.client.raw("TS.MADD", "refused", 1, 2)
