@@ -51,7 +51,8 @@ fn random_request(rng: &mut Rng) -> Vec<RequestWords> {
     requests
 }
 
-/// Runs a random request. Returns true if a disk error refused it. Also returns copies of the disk after simulated crashes.
+/// Runs a random request. Returns true if a disk error refused it. Also returns copies of the disk after
+/// simulated crashes.
 fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rng) -> (bool, Vec<SimulatedDisk>) {
     use DiskOperation::{Create, Rename, Sync, SyncDirectory, Write};
     let shared = Arc::new(Mutex::new((disk.clone(), Rng::from_seed(rng.next_u64()), Vec::new())));
