@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::server::FILE_UNITS;
+use super::server::{FILE_BYTES, FILE_UNITS};
 use crate::base::random::Rng;
 use crate::base::{clock, process};
 use crate::log::segment;
@@ -23,7 +23,6 @@ use crate::persistence::log_store::LogSizes;
 
 /// Name of the real file in each log directory that holds the number of its simulated disk.
 const DISK_NUMBER_FILE: &str = "simulated-disk";
-const FILE_BYTES_MAX: usize = 4 << 20;
 
 thread_local! {
     static ENTERED: RefCell<Option<Rc<Host>>> = const { RefCell::new(None) };
@@ -67,7 +66,7 @@ pub(in crate::persistence) fn disk_at(directory: &Path) -> Option<SimulatedDisk>
     let host = ENTERED.with_borrow(Clone::clone)?;
     let state = &mut *host.state.borrow_mut();
     Some(state.find_disk(directory).unwrap_or_else(|| {
-        let disk = SimulatedDisk::new(state.rng.next_u64(), FILE_BYTES_MAX);
+        let disk = SimulatedDisk::new(state.rng.next_u64(), FILE_BYTES);
         state.mount(directory, disk.clone());
         disk
     }))

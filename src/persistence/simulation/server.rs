@@ -33,8 +33,9 @@ use crate::persistence::log_store::{LogOptions, LogSizes, LogStore};
 use crate::persistence::write_activity::WriteActivity;
 
 pub const WORKERS: usize = 2;
-/// Maximum file size of the simulated disk. Tablespace files have at most `FILE_UNITS` units.
-pub const FILE_BYTES: usize = FILE_UNITS as usize * 4096;
+/// Maximum file size of the simulated disk. A transaction with several large writes needs a segment of 1 MB or more.
+pub const FILE_BYTES: usize = 4 << 20;
+/// Tablespace files have at most this many units.
 pub const FILE_UNITS: u32 = 160;
 const CHECKPOINT_BYTES: u64 = 4096;
 /// Time limit for everything that the tests wait for.
