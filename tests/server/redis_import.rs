@@ -375,7 +375,6 @@ fn keys_expire_only_after_the_whole_file_is_loaded() {
     }
 }
 
-/// Old versions of Redis could save empty collections. Redis ignores them when it loads the file, and so does Cairn.
 #[test]
 fn a_partly_failed_write_to_a_top_k_is_repeated_as_in_redis() {
     let directory = DataDirectory::new();
@@ -388,6 +387,7 @@ fn a_partly_failed_write_to_a_top_k_is_repeated_as_in_redis() {
     );
 }
 
+/// Old versions of Redis could save empty collections. Redis ignores them when it loads the file, and so does Cairn.
 #[test]
 fn empty_collections_are_ignored() {
     let body =
