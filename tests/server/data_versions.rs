@@ -17,7 +17,7 @@ use crate::support::{Server, check as check_replies, encode_command};
 use crate::tool::{Directory, cairn};
 
 /// Copies the fixture, because the server changes it.
-fn copy(fixture: &str, directory: &Directory) {
+pub fn copy(fixture: &str, directory: &Directory) {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
     let into = directory.path("data/cairn-log");
     fs::create_dir_all(&into).unwrap();

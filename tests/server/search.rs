@@ -9,6 +9,7 @@ use cairn::base::key_slot::SlotId;
 use cairn::log::journal_recovery::RecoveryMode;
 use cairn::persistence::offline_log::OfflineLog;
 
+use crate::data_versions::copy as copy_log;
 use crate::replication::wait_for_link;
 use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, wait_until};
 use crate::tool::{Directory, cairn};
@@ -27,14 +28,6 @@ const SAMPLE: &str = r#"
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
-}
-
-/// Copies the files of a fixture to the log of the data directory `data`.
-fn copy_log(name: &str, directory: &Directory) {
-    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
-    for file in fs::read_dir(fixture(name)).unwrap().map(|entry| entry.unwrap()) {
-        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
-    }
 }
 
 fn assert_has_sample(server: &Server) {
