@@ -5,7 +5,7 @@
 //! - A definition comes back from its stored form.
 //! - The hits do not depend on the segments.
 //! - A pipeline accepts its own part.
-//! - The input is also a message of another shard, and a list of suggestions.
+//! - The input is also a message of another shard, an entry of the history of indexes, and a list of suggestions.
 #![no_main]
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use cairn_search::{
     AggregateError, Aggregation, Completion, Definition, Definitions, Dialect, Expression, Index, Item, Marker,
     NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Row, Scalar, Scorer,
-    SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary,
+    SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary, Undo,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -82,6 +82,10 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(Item::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
     stored.splice(input.len() % stored.len().., text.iter().copied());
     let _ = Item::decode(&stored);
+    for start in [&b"#!remove 1\n"[..], b"#!edit 1\n"] {
+        let stored = [start, input].concat();
+        assert!(Undo::decode(&stored).is_none_or(|undo| undo.encode() == stored));
+    }
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
     let _ = (aggregate(&definition, &snapshots[0], text, values.last().unwrap_or(first)), Definitions::decode(input));
     for (dialect, order) in

@@ -38,11 +38,11 @@ const INNER_NAME: &str = "inner-log";
 const FILE_NAME_STARTS: [&str; 13] = [
     "backlog",
     "functions",
+    "index-history",
     "journal",
     "last-loss-file",
     "lock",
     "manifest",
-    "removed-indexes",
     "replicated-at",
     "replication",
     "reported-loss",

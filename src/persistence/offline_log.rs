@@ -11,13 +11,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_search::Definitions;
-
 use super::log_directory::{LogDirectory, UNFINISHED_FILE_NAME};
 use super::slot_history;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
 use crate::engine::catalog;
+use crate::engine::catalog::history::StoredHistory;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
 use crate::log::journal_recovery::{
@@ -178,12 +177,8 @@ impl OfflineLog {
         self.journal.as_ref().map_or(&self.empty_index, |recovered| &recovered.index)
     }
 
-    /// Returns the items of the catalog, with the indexes that were removed after the Unix time `moment_ms`.
-    pub fn catalog_for_moment(&self, moment_ms: u64) -> Vec<Vec<u8>> {
-        let (mut items, mut definitions) = (self.functions.clone().unwrap_or_default(), Definitions::default());
-        items.retain(|item| !Definitions::is_stored_form(item) || definitions.load(item).is_none());
-        catalog::removed::prepare_restore(&self.disk, moment_ms, &mut definitions);
-        items.into_iter().chain(definitions.stored_forms().map(<[u8]>::to_vec)).collect()
+    pub fn index_history(&self) -> io::Result<StoredHistory> {
+        StoredHistory::read(&self.disk)
     }
 
     /// Returns all slots that have records, even if these are damaged, in ascending order.

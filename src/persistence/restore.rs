@@ -6,14 +6,18 @@
 //! If the clock was set back, the cut can split a transaction. Such a transaction is left out, with all later records
 //! of its slots. This check only covers records in the journal, because slot logs do not store transaction boundaries.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+use cairn_search::Definitions;
 
 use super::log_directory::LogDirectory;
 use super::offline_log::OfflineLog;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::timestamp;
 use crate::engine::catalog;
+use crate::engine::catalog::history::Coverage;
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -60,18 +64,28 @@ pub fn restore(
     moment_ms: u64,
     into: &Path,
     step: &mut dyn FnMut(SlotId),
-) -> Result<RestoreStats, String> {
+) -> Result<(RestoreStats, Coverage), String> {
     let recovered = offline_log.journal.as_ref().map_err(ToString::to_string)?;
     check_restorable(&offline_log.version, moment_ms)?;
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
-    let items = offline_log.catalog_for_moment(moment_ms);
-    let written = catalog::file::write(items.iter().map(Vec::as_slice), storage)
+    let written = write_catalog(offline_log, moment_ms, storage)
         .map_err(|error| catalog::CatalogError::Write(error).to_string())
-        .and_then(|_| write_slots(offline_log, &last_sequences, storage.clone(), step));
-    let stats = written.map_err(|error| format!("{}: {error}", into.display()))?;
-    new.activate().map(|()| stats)
+        .and_then(|coverage| Ok((write_slots(offline_log, &last_sequences, storage.clone(), step)?, coverage)));
+    let outcome = written.map_err(|error| format!("{}: {error}", into.display()))?;
+    new.activate().map(|()| outcome)
+}
+
+/// Writes the current functions, and the indexes and their history as they were at `moment_ms`.
+fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, storage: &Arc<dyn Storage>) -> io::Result<Coverage> {
+    let (mut items, mut definitions) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
+    items.retain(|item| !Definitions::is_stored_form(item) || definitions.load(item).is_none());
+    let history = offline_log.index_history()?;
+    let coverage = history.undo_after(moment_ms, &mut definitions);
+    history.copy_until(moment_ms, storage)?;
+    catalog::file::write(items.iter().map(Vec::as_slice).chain(definitions.stored_forms()), storage)?;
+    Ok(coverage)
 }
 
 /// Returns for each slot the sequence number of the last record that is restored.
@@ -146,7 +160,8 @@ fn write_slots(
     for slot in offline_log.slots() {
         step(slot);
         let end = last_sequences[slot.index()];
-        if end == 0 {
+        let restorable_from_ms = offline_log.version.slot_log(slot).restorable_from_ms;
+        if end == 0 && restorable_from_ms == 0 {
             continue;
         }
         let from = batch.buffer().len();
@@ -159,8 +174,7 @@ fn write_slots(
             stats.records += 1;
             stats.last_ms = stats.last_ms.max(record.header.time_ms);
         }
-        stats.slots += 1;
-        let restorable_from_ms = offline_log.version.slot_log(slot).restorable_from_ms;
+        stats.slots += u64::from(end > 0);
         batch
             .replace(slot, SlotLogChange { buffer_start: from, last_sequence: end, restorable_from_ms })
             .map_err(|error| error.to_string())?;
@@ -232,7 +246,7 @@ mod tests {
 
         let offline_log = OfflineLog::open(&from, RecoveryMode::Check).unwrap();
         let mut steps = 0;
-        let stats = restore(&offline_log, 550, &into, &mut |_| steps += 1).unwrap();
+        let (stats, _) = restore(&offline_log, 550, &into, &mut |_| steps += 1).unwrap();
         assert_eq!(stats, RestoreStats { slots: 2, records: 2, last_ms: 100 });
         assert_eq!(steps, 4);
         let made = OfflineLog::open(&into, RecoveryMode::Check).unwrap();
@@ -242,7 +256,7 @@ mod tests {
         assert!(restore(&offline_log, 550, &into, &mut |_| ()).unwrap_err().contains("holds a log already"));
         assert_eq!(sequences(&OfflineLog::open(&into, RecoveryMode::Check).unwrap(), 1), [1]);
         fs::remove_dir_all(&into).unwrap();
-        let all = restore(&offline_log, 900, &into, &mut |_| ()).unwrap();
+        let (all, _) = restore(&offline_log, 900, &into, &mut |_| ()).unwrap();
         assert_eq!(all, RestoreStats { slots: 4, records: 8, last_ms: 900 });
         [from, into].iter().for_each(|path| fs::remove_dir_all(path).unwrap());
     }

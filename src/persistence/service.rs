@@ -438,6 +438,8 @@ impl PersistenceService {
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
+        // A checkpoint also trims the history of the indexes.
+        let history_bytes = self.engine.catalog.untrimmed_history_bytes();
         let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
@@ -449,8 +451,8 @@ impl PersistenceService {
             return Some(true);
         }
         let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
-        (state.log_status.checkpoint_due_bytes > start_bytes || log.journal.awaits_start() || is_base_due)
-            .then_some(false)
+        let due_bytes = state.log_status.checkpoint_due_bytes + history_bytes;
+        (due_bytes > start_bytes || log.journal.awaits_start() || is_base_due).then_some(false)
     }
 
     pub fn is_shutting_down(&self) -> bool {
@@ -574,6 +576,9 @@ impl PersistenceService {
         if pacer.is_cancelled() {
             // When the server runs again, its first checkpoint moves the remaining records of the journal.
             return outcome.map(drop);
+        }
+        if let Err(error) = log.trim_index_history(keep_from_ms) {
+            tracing::warn!("The history of the indexes cannot be trimmed: {error}");
         }
         let mut state = self.state.lock();
         if compact_all {

@@ -12,6 +12,7 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
+use crate::engine::catalog::history;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::journal_recovery::{RecoveredJournal, RecoveryMode};
 use crate::log::record::record_bytes;
@@ -141,6 +142,10 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
     }
     if let Err(reason) = &offline_log.functions {
         report.add(ToolStatus::Damaged, format!("damage: {reason}"));
+    }
+    if !offline_log.index_history().is_ok_and(|history| !history.is_damaged) {
+        report
+            .add(ToolStatus::Incomplete, format!("damage: {}: the file cannot be read to its end", history::FILE_NAME));
     }
     let slot_log_bytes: u64 = offline_log.version.slot_logs().map(|(_, log)| log.bytes).sum();
     progress.set_length(slot_log_bytes + offline_log.journal.as_ref().map_or(0, |journal| journal.bytes));

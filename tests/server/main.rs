@@ -58,6 +58,7 @@ mod scan;
 mod scripts;
 mod search;
 mod search_cluster;
+mod search_history;
 mod search_vectors;
 mod series;
 mod service;

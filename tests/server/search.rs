@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn::base::key_slot::SlotId;
-use cairn::log::journal_recovery::RecoveryMode;
-use cairn::persistence::offline_log::OfflineLog;
 
 use crate::data_versions::copy as copy_log;
 use crate::replication::wait_for_link;
@@ -15,7 +13,7 @@ use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, wait
 use crate::tool::{Directory, cairn};
 
 /// The data of `tests/fixtures/make-search`.
-const SAMPLE: &str = r#"
+pub const SAMPLE: &str = r#"
     FT.CREATE products PREFIX 1 p: STOPWORDS 1 der SCHEMA name AS title TEXT WEIGHT 2 price NUMERIC SORTABLE
     FT.ALTER products SCHEMA ADD tags TAG SEPARATOR ;
     FT.ALIASADD shop products
@@ -26,11 +24,11 @@ const SAMPLE: &str = r#"
     JSON.SET u:2 $ "{\"age\":7,\"place\":\"-9.1,38.7\"}"
 "#;
 
-fn fixture(name: &str) -> PathBuf {
+pub fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
 }
 
-fn assert_has_sample(server: &Server) {
+pub fn assert_has_sample(server: &Server) {
     let conversation = r#"
         FT._LIST                                              => [+products +users]
         FT.SEARCH shop "@title:shoe" SORTBY price RETURN 1 price => [:2 "p:2" ["price" "20"] "p:1" ["price" "30"]]
@@ -78,7 +76,7 @@ fn stored_synonyms_dictionaries_and_versions_are_read() {
 
 /// `tests/fixtures/make-search-options` has written the files.
 #[test]
-fn stored_suggestions_shapes_and_removed_indexes_are_read() {
+fn stored_suggestions_and_shapes_are_read() {
     let conversation = r#"
         FT.SUGGET words he WITHPAYLOADS => ["Hello" "greeting" "help" nil]
         FT.SEARCH i "john @area:[CONTAINS $p]" PARAMS 2 p "POINT(2 1)" DIALECT 2 NOCONTENT => [:1 "k"]
@@ -88,44 +86,6 @@ fn stored_suggestions_shapes_and_removed_indexes_are_read() {
     check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
     copy_log("search-options-v1", &directory);
     check(&mut directory.serve("data", &[]).client(), conversation);
-    let entry = fs::read(fixture("search-options-v1/removed-indexes")).unwrap();
-    assert!(entry.windows(4).any(|bytes| bytes == b"gone"));
-}
-
-#[test]
-fn a_restore_brings_back_the_indexes_that_were_removed_later() {
-    let directory = Directory::new();
-    let server = directory.serve("data", &["--log-retention", "3600"]);
-    let mut client = server.client();
-    check(&mut client, &format!("FT.CREATE gone SCHEMA a TAG\nFT.DROPINDEX gone\n{SAMPLE}"));
-    let (moment, address) = (crate::backup::moment(), format!("127.0.0.1:{}", server.port()));
-    check(&mut client, "FLUSHALL\nFT._LIST => []\nFT.CREATE later TEMPORARY 3600 SCHEMA a TAG");
-    check(&mut client, "FT.CREATE products SCHEMA other TAG");
-    cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &moment]).expect(0, "4 keys");
-    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "Restored 4 keys");
-    assert_has_sample(&server);
-    check(&mut client, "FT.DROPINDEX users\nFT.CREATE later TEMPORARY 3600 SCHEMA a TAG => +OK");
-    drop(server);
-    cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("earlier")]).expect(0, "");
-    assert_has_sample(&directory.serve("earlier", &[]));
-}
-
-#[test]
-fn a_restore_to_the_last_millisecond_before_a_flush_has_the_indexes() {
-    let directory = Directory::new();
-    let server = directory.serve("data", &["--log-retention", "3600"]);
-    check(&mut server.client(), &format!("{SAMPLE}\nMULTI\nFLUSHALL\nDEBUG SLEEP 0.02\nEXEC"));
-    drop(server);
-    let log = OfflineLog::open(&directory.path("data/cairn-log"), RecoveryMode::Check).unwrap();
-    let mut buffer = Vec::new();
-    let flush = log.slot_history(SlotId::of_key(b"p:1"), &mut buffer).unwrap().last().unwrap().unwrap();
-    let restore = |name: &str, moment_ms: u64| {
-        let moment = format!("{}.{:03}", moment_ms / 1000, moment_ms % 1000);
-        cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text(name)]).expect(0, "");
-        directory.serve(name, &[])
-    };
-    assert_has_sample(&restore("before", flush.header.time_ms - 1));
-    check(&mut restore("after", flush.header.time_ms).client(), "FT._LIST => []\nDBSIZE => :0");
 }
 
 #[test]

@@ -315,7 +315,7 @@ impl Planner {
     }
 
     fn remove(&self, indexes: &Definitions, args: &[&[u8]], by_default: Keys) -> Outcome {
-        let is_temporary = indexes.find(args[1]).is_some_and(|index| index.definition.idle_seconds_max.is_some());
+        let is_temporary = indexes.find(args[1]).is_some_and(|index| index.definition.is_temporary());
         let keys = match &args[2..] {
             // redis-py sends an empty argument in place of the option.
             [] | [b""] if is_temporary => Keys::Remove,

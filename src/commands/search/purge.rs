@@ -1,5 +1,6 @@
 //! Removes the keys of an index together with its definition.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 
 use cairn_search::ItemName;
@@ -58,13 +59,12 @@ pub(super) fn protect_kept_keys<'n>(cx: &mut Cx<'_>, names: impl Iterator<Item =
     if cx.session.relay_buffer.is_none() && !cx.keyspace.pending_effects.are_replicated() {
         return;
     }
-    let engine = cx.engine();
+    let (engine, purged) = (cx.engine(), LazyCell::new(|| purged.iter().collect::<HashSet<_>>()));
     for name in names {
         let ItemName::Index(name) = name else { continue };
-        let Some(live) = engine.indexes.find(name).filter(|live| live.definition().idle_seconds_max.is_some()) else {
+        let Some(live) = engine.indexes.find(name).filter(|live| live.definition().is_temporary()) else {
             continue;
         };
-        let purged: HashSet<&Vec<u8>> = purged.iter().collect();
         // Do not wait for an incomplete index, because the command holds all slots.
         let is_emptied = live.is_complete()
             && keys_up_to(cx, &live, u64::MAX).is_ok_and(|keys| keys.iter().all(|key| purged.contains(key)));

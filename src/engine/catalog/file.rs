@@ -19,18 +19,18 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Item, ItemName};
 
-use super::{Catalog, removed};
+use super::{Catalog, history};
 use crate::engine::script::flags;
 use crate::log::journal_health::JournalError;
 use crate::log::manifest;
 use crate::log::storage::{Storage, StorageFile};
-use crate::rdb::libraries;
+use crate::rdb::libraries::{self, LibrariesError};
 
 pub const FILE_NAME: &str = "functions";
 /// The file that gets the changes of a running transaction.
 pub(super) const PENDING_FILE_NAME: &str = "functions.pending";
 /// First byte of a payload that is not finished.
-const UNFINISHED: u8 = 0;
+pub(super) const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
@@ -145,23 +145,34 @@ impl CatalogFile {
             // like a valid file without libraries.
             return self.replace(set.items().chain([code]));
         }
-        let mut payload = encode([code].into_iter());
-        let first = std::mem::replace(&mut payload[0], UNFINISHED);
-        let file = &self.file;
-        let written = file
-            .write_at(&payload, self.end)
-            .and_then(|()| file.sync())
-            .and_then(|()| file.write_at(&[first], self.end))
-            .and_then(|()| file.sync());
-        if let Err(error) = written {
-            // Try to remove the payload. The content of the file is unknown now, so the next change writes a new file.
-            let _ = file.set_len(self.end);
-            self.rewrite_at = 0;
-            return Err(error);
-        }
-        self.end += payload.len() as u64;
+        let payload = encode([code].into_iter());
+        let end = self.end + payload.len() as u64;
+        // After an error, the content of the file is unknown. So the next change writes a new file.
+        append_payload(&*self.file, payload, self.end).inspect_err(|_| self.rewrite_at = 0)?;
+        self.end = end;
         Ok(())
     }
+}
+
+/// Writes a payload at `end`, with its first byte last, and waits until it is on the disk. After an error, tries to
+/// remove it.
+pub(super) fn append_payload(file: &dyn StorageFile, mut payload: Vec<u8>, end: u64) -> io::Result<()> {
+    let first = std::mem::replace(&mut payload[0], UNFINISHED);
+    file.write_at(&payload, end)
+        .and_then(|()| file.sync())
+        .and_then(|()| file.write_at(&[first], end))
+        .and_then(|()| file.sync())
+        .inspect_err(|_| _ = file.set_len(end))
+}
+
+/// Iterates over the finished payloads, up to the first error. Gives the items and the end of each.
+pub(super) fn payloads(bytes: &[u8]) -> impl Iterator<Item = Result<(Vec<Vec<u8>>, usize), LibrariesError>> {
+    let mut next = Some(0);
+    std::iter::from_fn(move || {
+        let start = next.take().filter(|start| bytes.get(*start).is_some_and(|first| *first != UNFINISHED))?;
+        let payload = libraries::decode_first(&bytes[start..]).map(|(items, length)| (items, start + length));
+        Some(payload.inspect(|(_, end)| next = Some(*end)))
+    })
 }
 
 /// Returns a payload with these items. It is not compressed, because compression takes much longer than writing.
@@ -181,7 +192,7 @@ pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8])
 }
 
 /// Writes and syncs a temporary file, and renames it to `name`. Does not sync the directory.
-fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Result<Arc<dyn StorageFile>> {
+pub(super) fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Result<Arc<dyn StorageFile>> {
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
     let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| storage.rename(&new_name, name));
@@ -191,7 +202,7 @@ fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Resu
 
 /// Returns true for a temporary file of the catalog. A start removes such files.
 pub(super) fn is_leftover(name: &str) -> bool {
-    let is_own = |stem| [FILE_NAME, PENDING_FILE_NAME, removed::FILE_NAME].contains(&stem);
+    let is_own = |stem| [FILE_NAME, PENDING_FILE_NAME, history::FILE_NAME].contains(&stem);
     name == PENDING_FILE_NAME || name.strip_suffix(".new").is_some_and(is_own)
 }
 
@@ -209,11 +220,12 @@ pub(super) fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>
 }
 
 /// Returns the items in the order of [`Catalog::items`], and the end of the last finished payload.
-fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), libraries::LibrariesError> {
+fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), LibrariesError> {
     let mut by_name = BTreeMap::new();
     let mut end = 0;
-    while end == 0 || bytes.get(end).is_some_and(|first| *first != UNFINISHED) {
-        let (codes, length) = libraries::decode_first(&bytes[end..])?;
+    for payload in payloads(bytes) {
+        let codes;
+        (codes, end) = payload?;
         for code in codes {
             let name = match Item::decode(&code).map(|item| item.name()) {
                 Some(ItemName::Index(name)) => (1, name),
@@ -221,15 +233,15 @@ fn decode(bytes: &[u8]) -> Result<(Vec<Vec<u8>>, usize), libraries::LibrariesErr
                 // The versions, or a definition that this release cannot read. The caller reports the latter.
                 None if Definitions::is_stored_form(&code) => (3, code.clone()),
                 None => {
-                    let header = flags::parse_library_header(&code).map_err(|_| libraries::LibrariesError::Format)?;
+                    let header = flags::parse_library_header(&code).map_err(|_| LibrariesError::Format)?;
                     (0, header.name.into_bytes())
                 }
             };
             by_name.insert(name, code);
         }
-        end += length;
     }
-    Ok((by_name.into_values().collect(), end))
+    // The first payload is written with the file, so it is always finished.
+    if end == 0 { Err(LibrariesError::Format) } else { Ok((by_name.into_values().collect(), end)) }
 }
 
 /// Returns all items in the directory of a log. Fails if the file is damaged, or if it is missing

@@ -3,22 +3,23 @@
 //! In a cluster, a last item has the versions of the indexes.
 //!
 //! A change replaces the whole catalog. So a running function keeps its library, and a failed change has no effect. If
-//! there is a log, a file next to the log stores the catalog, see [`CatalogFile`].
+//! there is a log, a file next to the log stores the catalog, see [`CatalogFile`]. Another file has the
+//! [`history`] of the indexes.
 
 pub mod file;
-pub mod removed;
+pub mod history;
 pub mod transaction;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use cairn_search::Definitions;
+use cairn_search::{Definitions, Undo};
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::file::CatalogFile;
-use self::transaction::Transaction;
+use self::history::{Coverage, HistoryFile, StoredHistory};
 use super::script::{Function, Library};
 use crate::base::clock;
 use crate::log::storage::Storage;
@@ -114,12 +115,18 @@ impl fmt::Display for CatalogError {
     }
 }
 
+struct Files {
+    catalog: CatalogFile,
+    history: HistoryFile,
+}
+
 #[derive(Default)]
 pub struct CatalogStore {
     current: RwLock<Arc<Catalog>>,
     /// Locked during each change of the catalog.
-    file: Mutex<Option<CatalogFile>>,
-    transaction: Mutex<Option<Transaction>>,
+    files: Mutex<Option<Files>>,
+    /// While a transaction runs, the catalog that it began with.
+    before_transaction: Mutex<Option<Arc<Catalog>>>,
 }
 
 impl CatalogStore {
@@ -128,11 +135,32 @@ impl CatalogStore {
     }
 
     /// Returns the catalog for a restore to the Unix time `moment_ms`.
-    pub fn for_moment(&self, moment_ms: u64) -> Catalog {
-        let file = self.file.lock();
-        let mut catalog = (*self.committed()).clone();
-        file.iter().for_each(|file| removed::prepare_restore(&*file.storage, moment_ms, &mut catalog.indexes));
-        catalog
+    pub fn for_moment(&self, moment_ms: u64) -> io::Result<(Catalog, Coverage)> {
+        let (mut catalog, history) = {
+            let files = self.files.lock();
+            let files = files.as_ref().ok_or_else(|| io::Error::other("the log is off"))?;
+            ((*self.committed()).clone(), StoredHistory::read(&*files.catalog.storage)?)
+        };
+        let coverage = history.undo_after(moment_ms, &mut catalog.indexes);
+        Ok((catalog, coverage))
+    }
+
+    /// See [`HistoryFile::untrimmed_bytes`].
+    pub fn untrimmed_history_bytes(&self) -> u64 {
+        self.files.lock().as_ref().map_or(0, |files| files.history.untrimmed_bytes())
+    }
+
+    /// If the history has grown enough, removes the changes before `keep_from_ms`. First calls `forbid_restores_before`
+    /// with the time of the last one. This call may lock slots.
+    pub fn trim_history(
+        &self,
+        keep_from_ms: u64,
+        forbid_restores_before: impl FnOnce(u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let last_ms = self.files.lock().as_mut().map_or(Ok(None), |files| files.history.begin_trim(keep_from_ms))?;
+        let Some(last_ms) = last_ms else { return Ok(()) };
+        forbid_restores_before(last_ms)?;
+        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(last_ms))
     }
 
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
@@ -147,15 +175,15 @@ impl CatalogStore {
     /// Adds a library. Fails if a library with the same name exists and `replaces` is false. If there is a file,
     /// returns only after the library is in this file, or in the pending file of a transaction.
     pub fn insert(&self, library: Library, replaces: bool) -> Result<(), CatalogError> {
-        let mut file = self.file.lock();
+        let mut files = self.files.lock();
         {
             let set = self.current.read();
             if !replaces && set.library(&library.code.name).is_some() {
                 return Err(CatalogError::Invalid(format!("ERR Library '{}' already exists", library.code.name)));
             }
             set.check(&library).map_err(CatalogError::Invalid)?;
-            if let Some(file) = &mut *file {
-                file.add(&library.code.code, &set).map_err(CatalogError::Write)?;
+            if let Some(files) = &mut *files {
+                files.catalog.add(&library.code.code, &set).map_err(CatalogError::Write)?;
             }
         }
         Arc::make_mut(&mut self.current.write()).insert(library).map_err(CatalogError::Invalid)
@@ -164,39 +192,38 @@ impl CatalogStore {
     /// Changes the catalog. If `change` returns an error, it must not have changed anything. If there is a
     /// file, the change becomes visible only when it is in this file, or in the pending file of a transaction.
     pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, CatalogError> {
-        let mut file = self.file.lock();
-        let Some(file) = &mut *file else {
+        let mut files = self.files.lock();
+        let Some(Files { catalog: file, history }) = &mut *files else {
             return change(Arc::make_mut(&mut self.current.write())).map_err(CatalogError::Invalid);
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set).map_err(CatalogError::Invalid)?;
-        let removed = removed::find(&self.current().indexes, &set.indexes);
-        if self.transaction.lock().is_none() {
-            removed::note(&file.storage, &removed, clock::unix_ms());
-        }
-        file.replace(set.items()).map_err(CatalogError::Write)?;
-        if let Some(transaction) = &mut *self.transaction.lock() {
-            transaction.removed.extend(removed);
-        }
+        let undos = Undo::between(&self.committed().indexes, &set.indexes);
+        // The commit of a transaction appends to the history, because only then the time of its records is known.
+        let is_in_transaction = self.before_transaction.lock().is_some();
+        let noted = if is_in_transaction { history.reserve(&undos) } else { history.append(&undos, clock::unix_ms()) };
+        noted.and_then(|()| file.replace(set.items())).map_err(CatalogError::Write)?;
         *self.current.write() = Arc::new(set);
         Ok(result)
     }
 
-    /// Replaces the catalog and its file by those of `other`, which is empty afterwards.
+    /// Replaces the catalog and its files by those of `other`, which is empty afterwards.
     pub fn take_from(&self, other: &CatalogStore) {
-        let mut file = self.file.lock();
-        *file = other.file.lock().take();
+        let mut files = self.files.lock();
+        *files = other.files.lock().take();
         *self.current.write() = std::mem::take(&mut *other.current.write());
     }
 
     /// Stores the catalog in the directory of a log from now on.
     pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), CatalogError> {
-        let mut file = self.file.lock();
-        *file = Some(CatalogFile::create(storage, &self.current()).map_err(CatalogError::Write)?);
+        let mut files = self.files.lock();
+        let history = HistoryFile::open(storage).map_err(CatalogError::Write)?;
+        let catalog = CatalogFile::create(storage, &self.current()).map_err(CatalogError::Write)?;
+        *files = Some(Files { catalog, history });
         Ok(())
     }
 
     pub(in crate::engine) fn stop_storing(&self) {
-        *self.file.lock() = None;
+        *self.files.lock() = None;
     }
 }

@@ -12,14 +12,17 @@
 //! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
 //! transaction without records skips this step.
 //!
-//! The renames need no disk space, and the space for the records is reserved. An error in step 2 or 3 makes the log
-//! fail, because the memory already has the changes.
+//! Step 2 begins with the entries of the [`history`]. The renames need no disk space, and the space for
+//! these entries and the records is reserved. An error in step 2 or 3 makes the log fail, because the memory already has
+//! the changes.
 
 use std::io;
 use std::sync::Arc;
 
-use super::file::{self, CatalogFile, FILE_NAME, PENDING_FILE_NAME, Stage};
-use super::{Catalog, CatalogStore, removed};
+use cairn_search::Undo;
+
+use super::file::{self, FILE_NAME, PENDING_FILE_NAME, Stage};
+use super::{Catalog, CatalogStore, Files, history};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::propagation::effect::EffectSink;
@@ -30,26 +33,19 @@ use crate::log::storage::Storage;
 /// Returns the last sequence number that the log has for a slot.
 pub type LastSequence<'a> = &'a dyn Fn(SlotId) -> u64;
 
-/// A running transaction.
-pub(super) struct Transaction {
-    old_catalog: Arc<Catalog>,
-    /// The items that the transaction has removed. The commit gives them to [`removed::note`].
-    pub removed: Vec<Vec<u8>>,
-}
-
 impl CatalogStore {
     /// Begins a transaction. Does nothing if one is running. The caller holds all slots, and must call
     /// [`CatalogStore::commit`] or [`CatalogStore::undo`].
     pub fn begin(&self) {
-        let mut file = self.file.lock();
-        self.transaction.lock().get_or_insert_with(|| Transaction { old_catalog: self.current(), removed: Vec::new() });
-        file.iter_mut().for_each(CatalogFile::begin);
+        let mut files = self.files.lock();
+        self.before_transaction.lock().get_or_insert_with(|| self.current());
+        files.iter_mut().for_each(|files| files.catalog.begin());
     }
 
     /// Returns the catalog without the changes of a running transaction. Other shards must not get these changes,
     /// because the transaction can still be undone.
     pub fn committed(&self) -> Arc<Catalog> {
-        self.transaction.lock().as_ref().map_or_else(|| self.current(), |transaction| transaction.old_catalog.clone())
+        self.before_transaction.lock().clone().unwrap_or_else(|| self.current())
     }
 
     pub fn has_uncommitted_changes(&self) -> bool {
@@ -58,9 +54,9 @@ impl CatalogStore {
 
     /// Drops the changes of the running transaction.
     pub fn undo(&self) {
-        let (mut file, mut transaction) = (self.file.lock(), self.transaction.lock());
-        *self.current.write() = transaction.take().expect("a transaction is running").old_catalog;
-        file.iter_mut().for_each(CatalogFile::discard);
+        let (mut files, mut before) = (self.files.lock(), self.before_transaction.lock());
+        *self.current.write() = before.take().expect("a transaction is running");
+        files.iter_mut().for_each(|files| files.catalog.discard());
     }
 
     /// Commits the running transaction. `append` writes its records to `log`. If the catalog has changed, returns only
@@ -72,23 +68,24 @@ impl CatalogStore {
         first_record: Option<RecordHeader>,
         append: impl FnOnce() -> Result<(), JournalError>,
     ) -> Result<(), JournalError> {
-        let mut file = self.file.lock();
-        let outcome = match &mut *file {
-            Some(file) if file.stage() == Stage::Written => {
-                let items =
-                    std::mem::take(&mut self.transaction.lock().as_mut().expect("a transaction is running").removed);
+        let mut files = self.files.lock();
+        let outcome = match &mut *files {
+            Some(Files { catalog: file, history }) if file.stage() == Stage::Written => {
+                let undos = Undo::between(&self.committed().indexes, &self.current().indexes);
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
-                removed::note(&file.storage, &items, first_record.map_or_else(clock::unix_ms, |first| first.time_ms));
+                if let Err(error) = history.append(&undos, first_record.map_or_else(clock::unix_ms, |it| it.time_ms)) {
+                    log.fail(&format!("writing {}: {error}", history::FILE_NAME));
+                }
                 let outcome = store_with_records(&*file.storage, log, first_record, append);
                 file.end(outcome);
                 outcome
             }
             unchanged => {
-                unchanged.iter_mut().for_each(CatalogFile::discard);
+                unchanged.iter_mut().for_each(|files| files.catalog.discard());
                 append()
             }
         };
-        *self.transaction.lock() = None;
+        *self.before_transaction.lock() = None;
         outcome
     }
 }
@@ -172,6 +169,8 @@ mod tests {
     use crate::log::simulated_disk::SimulatedDisk;
     use crate::log::transaction::{SlotChange, TransactionBuffer};
 
+    const STORED_NAMES: [&str; 2] = [FILE_NAME, history::FILE_NAME];
+
     struct UnusedLog;
 
     impl MemorySink for UnusedLog {
@@ -205,7 +204,10 @@ mod tests {
         assert_eq!(counts(&store, &disk), [1, 0, 0]);
         disk.set_capacity(0);
         store.commit(&UnusedLog, None, || Ok(())).unwrap();
-        assert_eq!((counts(&store, &disk), disk.file_names().unwrap()), ([1, 1, 1], vec![FILE_NAME.into()]));
+        assert_eq!(
+            (counts(&store, &disk), disk.file_names().unwrap()),
+            ([1, 1, 1], STORED_NAMES.map(String::from).into())
+        );
     }
 
     #[test]
@@ -213,7 +215,10 @@ mod tests {
         let (store, disk) = changed_store();
         disk.set_capacity(0);
         store.undo();
-        assert_eq!((counts(&store, &disk), disk.file_names().unwrap()), ([0, 0, 0], vec![FILE_NAME.into()]));
+        assert_eq!(
+            (counts(&store, &disk), disk.file_names().unwrap()),
+            ([0, 0, 0], STORED_NAMES.map(String::from).into())
+        );
     }
 
     #[test]

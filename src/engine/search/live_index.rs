@@ -153,7 +153,7 @@ impl LiveIndex {
     /// Notes that the index was used `idle_ms` ago.
     #[inline]
     pub fn note_earlier_use(&self, idle_ms: u64) {
-        if self.definition().idle_seconds_max.is_some() {
+        if self.definition().is_temporary() {
             self.last_use_ms.fetch_max(clock::steady_ms().saturating_sub(idle_ms), Ordering::Relaxed);
         }
     }

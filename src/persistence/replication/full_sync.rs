@@ -19,6 +19,7 @@ use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::catalog::Catalog;
+use crate::engine::catalog::history::Coverage;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::full_sync::{FullSync, FullSyncs, unlinked_file};
 use crate::engine::replication::replication_stream::ReplicationCursor;
@@ -167,7 +168,7 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
     io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
-/// Writes the keys that the log had at the Unix time `moment_ms`, and the catalog with the indexes that were removed later.
+/// Writes the keys and indexes that the log had at the Unix time `moment_ms`, and the current functions.
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
@@ -176,7 +177,10 @@ fn write_earlier_rdb(
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
-    let (config, catalog) = (engine.config.load(), engine.catalog.for_moment(moment_ms));
+    let (config, (catalog, coverage)) = (engine.config.load(), engine.catalog.for_moment(moment_ms)?);
+    if coverage == Coverage::HasGap {
+        tracing::warn!("The history of the indexes has a gap. This backup can have later changes of indexes.");
+    }
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };

@@ -1,10 +1,10 @@
 //! Crashes and disk errors in the middle of requests that change both keys and the catalog. The next start must find
-//! the state before such a request or after it, never a mix.
+//! the state before such a request or after it, never a mix. A restore must find the indexes before it.
 
-use std::fs;
 use std::mem::take;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, thread};
 
 use parking_lot::Mutex;
 
@@ -13,9 +13,11 @@ use super::clients::WorkerClients;
 use super::commands::{self, RequestWords, parse_request};
 use super::seeds::run_seeds;
 use super::server::{FILE_BYTES, SimulatedServer};
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::engine::EffectSink;
+use crate::engine::catalog::history::Coverage;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 
 /// Number of seeds in a normal test run.
@@ -77,11 +79,8 @@ fn run_seed(seed: u64, directory: &Path) {
     let mut disk = SimulatedDisk::new(rng.next_u64(), FILE_BYTES);
     let image_directory = directory.join("image");
     fs::create_dir_all(&image_directory).expect("a directory");
-    let recovered_state = |image: &SimulatedDisk, rng: &mut Rng| {
-        state_of(&SimulatedServer::recover(&image.after_kill(), &image_directory, &history, rng).expect("a start"))
-    };
     for _ in 0..REQUESTS {
-        let server = SimulatedServer::start(&disk, directory, &history, &mut rng).expect("a start");
+        let server = SimulatedServer::start(&disk, false, directory, &history, &mut rng).expect("a start");
         server.wait_until_writable(false);
         history.lock().truncate(&state_of(&server).1.into_iter().collect());
         let setup = ["FT.CREATE own PREFIX 1 own: SCHEMA tag TAG", "HSET own:1 tag a", "HSET own:2 tag b"];
@@ -89,7 +88,18 @@ fn run_seed(seed: u64, directory: &Path) {
         server.engine.check_indexes();
         server.log.journal.make_durable().expect("nothing is wrong with the disk");
 
-        let before = state_of(&server);
+        let (before, old_indexes) = (state_of(&server), server.engine.catalog.current().indexes.encode());
+        let moment_ms = clock::unix_ms();
+        while clock::unix_ms() == moment_ms {
+            thread::yield_now();
+        }
+        let recovered_state = |image: &SimulatedDisk, rng: &mut Rng| {
+            let server =
+                SimulatedServer::recover(&image.after_kill(), &image_directory, &history, rng).expect("a start");
+            let (restored, coverage) = server.engine.catalog.for_moment(moment_ms).expect("a history");
+            assert_eq!((&restored.indexes.encode(), coverage), (&old_indexes, Coverage::Complete));
+            state_of(&server)
+        };
         let (is_refused, mut images) = run_with_crashes(&server, &disk, &mut rng);
         let after = state_of(&server);
         if !server.has_failed() {

@@ -75,7 +75,9 @@ impl Scenario {
                     [libc::EIO, libc::ENOSPC][self.rng.below(2) as usize],
                 );
             }
-            let started = SimulatedServer::start(&self.disk, &self.directory, &self.history, &mut self.rng);
+            let has_bad_disk = is_full || has_faults;
+            let started =
+                SimulatedServer::start(&self.disk, has_bad_disk, &self.directory, &self.history, &mut self.rng);
             self.disk.clear_failures();
             self.disk.set_capacity(u64::MAX);
             match started {
@@ -123,12 +125,13 @@ impl Scenario {
     fn check_image(&mut self, disk: SimulatedDisk, durable: &SlotPositions, appended: &SlotPositions) {
         let directory = self.directory.join("image");
         fs::create_dir_all(&directory).expect("a directory");
-        let server = SimulatedServer::start(&disk, &directory, &self.history, &mut self.rng).expect("a start");
+        let server = SimulatedServer::start(&disk, false, &directory, &self.history, &mut self.rng).expect("a start");
         let found = server.check_recovered(&mut self.oracle, &self.history.lock(), durable, appended);
         if self.rng.below(2) == 0 {
             let disk = disk.after_crash(self.rng.next_u64());
             drop(server);
-            let server = SimulatedServer::start(&disk, &directory, &self.history, &mut self.rng).expect("a start");
+            let server =
+                SimulatedServer::start(&disk, false, &directory, &self.history, &mut self.rng).expect("a start");
             server.check_recovered(&mut self.oracle, &self.history.lock(), &found, &found);
         }
     }

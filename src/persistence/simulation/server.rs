@@ -26,6 +26,7 @@ use crate::log::extents::{PUNCH_UNITS_MIN, UNIT_BYTES};
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
 use crate::log::simulated_disk::SimulatedDisk;
+use crate::log::storage::Storage;
 use crate::persistence::catalog;
 use crate::persistence::checkpoint_tuning::CheckpointTuning;
 use crate::persistence::log_directory::LockedDirectory;
@@ -62,7 +63,7 @@ pub fn engine() -> Arc<Engine> {
 }
 
 /// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes.
-fn open_indexes(engine: &Arc<Engine>) {
+fn open_indexes(engine: &Arc<Engine>, has_bad_disk: bool) {
     let index = |line: &str| {
         let definition = Definition::parse(line.split(' ').map(Vec::from).collect()).unwrap();
         let item = Item::Index(NamedDefinition::new(line.into(), definition.into()));
@@ -73,11 +74,19 @@ fn open_indexes(engine: &Arc<Engine>) {
         catalog.indexes.apply(lines.map(index));
         Ok(())
     });
-    // The disk can be full or fail. Then the server runs with the indexes that it has.
-    assert!(matches!(added, Ok(()) | Err(CatalogError::Write(_))));
+    // After a write error, the server runs with the indexes that it has.
+    assert!(added.is_ok() || has_bad_disk && matches!(added, Err(CatalogError::Write(_))), "{added:?}");
     engine.run_no_index_jobs();
     engine.open_indexes();
     engine.check_indexes();
+}
+
+/// The limit of the disk is higher, for the journal.
+fn check_tablespace_lengths(disk: &SimulatedDisk) {
+    for name in disk.file_names().unwrap().iter().filter(|name| name.starts_with("slots-")) {
+        let length = disk.open(name).and_then(|file| file.len()).unwrap();
+        assert!(length <= u64::from(FILE_UNITS) * UNIT_BYTES, "{name} has {length} bytes");
+    }
 }
 
 fn options(rng: &mut Rng) -> LogOptions {
@@ -101,13 +110,16 @@ fn options(rng: &mut Rng) -> LogOptions {
 
 impl SimulatedServer {
     /// Starts a server with the data on `disk`, and adds indexes. Only the lock file is in `directory`.
+    /// `has_bad_disk` means that the disk is full, or has planned errors.
     pub fn start(
         disk: &SimulatedDisk,
+        has_bad_disk: bool,
         directory: &Path,
         history: &Arc<Mutex<ChangeHistory>>,
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
-        SimulatedServer::recover(disk, directory, history, rng).inspect(|server| open_indexes(&server.engine))
+        SimulatedServer::recover(disk, directory, history, rng)
+            .inspect(|server| open_indexes(&server.engine, has_bad_disk))
     }
 
     /// Like [`SimulatedServer::start`], but leaves the catalog as it is, and opens no index.
@@ -117,6 +129,7 @@ impl SimulatedServer {
         history: &Arc<Mutex<ChangeHistory>>,
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
+        check_tablespace_lengths(disk);
         let engine = engine();
         let lock = DirectoryLock::lock_exclusive(directory).map_err(|error| error.to_string())?;
         let storage = Arc::new(disk.clone());

@@ -73,7 +73,7 @@ fn flags_of(definition: &Definition) -> u64 {
         (fields.iter().any(has_sounds), index_flag::SOUNDS),
         (fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_))), index_flag::SHAPES),
         (fields.iter().any(|field| field.vector_options().is_some()), index_flag::VECTORS),
-        (definition.idle_seconds_max.is_some(), index_flag::TEMPORARY),
+        (definition.is_temporary(), index_flag::TEMPORARY),
     ])
 }
 

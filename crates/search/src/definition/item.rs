@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Definition, Field, Synonyms, VectorOptions};
+use crate::wire::{Decoder, Encoder};
 
 const INDEX_START: &[u8] = b"#!index 1\n";
 const DICTIONARY_START: &[u8] = b"#!dictionary 1\n";
@@ -49,6 +50,30 @@ pub enum ItemName {
     Dictionary(Vec<u8>),
 }
 
+impl ItemName {
+    /// Returns 0 for an index or 1 for a dictionary, and the bytes of the name.
+    pub(super) fn parts(&self) -> (u64, &[u8]) {
+        match self {
+            ItemName::Index(name) => (0, name),
+            ItemName::Dictionary(name) => (1, name),
+        }
+    }
+
+    pub(super) fn encode(&self, encoder: &mut Encoder) {
+        let (kind, name) = self.parts();
+        encoder.number(kind);
+        encoder.bytes(name);
+    }
+
+    pub(super) fn decode(decoder: &mut Decoder<'_>) -> Option<ItemName> {
+        match (decoder.number()?, decoder.bytes()?.to_vec()) {
+            (0, name) => Some(ItemName::Index(name)),
+            (1, name) => Some(ItemName::Dictionary(name)),
+            _ => None,
+        }
+    }
+}
+
 impl std::fmt::Display for ItemName {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (kind, name) = match self {
@@ -65,6 +90,10 @@ impl Item {
             Item::Index(index) => ItemName::Index(index.name.clone()),
             Item::Dictionary(dictionary) => ItemName::Dictionary(dictionary.name.clone()),
         }
+    }
+
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Item::Index(index) if index.definition.is_temporary())
     }
 
     /// Returns true if Redis Stack cannot load the item.

@@ -6,6 +6,7 @@ mod parse;
 mod promise;
 mod set;
 mod synonyms;
+mod undo;
 mod vector;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ pub use self::item::{Dictionary, Item, ItemName, NamedDefinition};
 pub use self::promise::Promise;
 pub use self::set::{Change, Definitions, Version};
 pub use self::synonyms::Synonyms;
+pub use self::undo::Undo;
 pub use self::vector::{Algorithm, VectorOptions};
 use crate::expression::Expression;
 use crate::shape::Coordinates;
@@ -174,6 +176,10 @@ impl KeyType {
 }
 
 impl Definition {
+    pub fn is_temporary(&self) -> bool {
+        self.idle_seconds_max.is_some()
+    }
+
     /// Returns the index of a field in `fields`.
     pub fn find_field(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)

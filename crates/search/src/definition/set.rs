@@ -194,7 +194,7 @@ impl Definitions {
         let of_versions = xxh3_64_with_seed(self.versions_item.as_deref().unwrap_or_default(), 0);
         self.entries
             .keys()
-            .map(parts_of)
+            .map(ItemName::parts)
             .fold(of_versions, |digest, (kind, name)| xxh3_64_with_seed(name, digest ^ kind))
     }
 
@@ -221,9 +221,7 @@ impl Definitions {
         self.versions_item = versioned.peek().is_some().then(|| {
             let mut encoder = Encoder::default();
             encoder.list(versioned, |encoder, (name, entry)| {
-                let (kind, name) = parts_of(name);
-                encoder.number(kind);
-                encoder.bytes(name);
+                name.encode(encoder);
                 entry.version.encode(encoder);
             });
             [VERSIONS_START, &encoder.finish()].concat().into()
@@ -254,23 +252,12 @@ impl Definitions {
             return Some(());
         };
         let read = |decoder: &mut Decoder<'_>| {
-            let name = match (decoder.number()?, decoder.bytes()?.to_vec()) {
-                (0, name) => ItemName::Index(name),
-                (1, name) => ItemName::Dictionary(name),
-                _ => return None,
-            };
+            let name = ItemName::decode(decoder)?;
             Some((name, Version::decode(decoder).filter(|version| *version != Version::default())?))
         };
         let versions: Vec<_> = Decoder::read_all(versions, |decoder| decoder.list(read))?;
         versions.into_iter().for_each(|(name, version)| self.entries.entry(name).or_default().version = version);
         self.after_new_versions();
         Some(())
-    }
-}
-
-fn parts_of(name: &ItemName) -> (u64, &[u8]) {
-    match name {
-        ItemName::Index(name) => (0, name),
-        ItemName::Dictionary(name) => (1, name),
     }
 }

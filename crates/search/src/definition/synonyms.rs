@@ -19,6 +19,24 @@ impl Synonyms {
         self.groups_by_word.entry(word).or_default().insert(group.to_vec());
     }
 
+    /// `word` must be in lower case.
+    pub(super) fn remove(&mut self, group: &[u8], word: &[u8]) {
+        for (sets, key, member) in [(&mut self.words_by_group, group, word), (&mut self.groups_by_word, word, group)] {
+            if sets.get_mut(key).is_some_and(|set| set.remove(member) && set.is_empty()) {
+                sets.remove(key);
+            }
+        }
+    }
+
+    /// Iterates over the pairs of a group and a word that `other` lacks.
+    pub(super) fn difference<'a>(&'a self, other: &'a Synonyms) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        static NO_WORDS: Texts = Texts::new();
+        self.groups().flat_map(|(group, words)| {
+            let others = other.words_by_group.get(group).unwrap_or(&NO_WORDS);
+            words.difference(others).map(|word| (&group[..], &word[..]))
+        })
+    }
+
     /// Iterates over the groups with their words.
     pub fn groups(&self) -> impl Iterator<Item = (&Vec<u8>, &Texts)> {
         self.words_by_group.iter()
