@@ -7,7 +7,7 @@
 import re
 import sys
 from functools import partial
-from itertools import product
+from itertools import cycle, product
 from math import isclose, isnan
 from random import Random
 
@@ -97,6 +97,10 @@ def compare_replica(primary, replica, random):
         lines = ["FLUSHALL", *(change_links(random, time) for time in range(0, 400, 10))]
         for line in lines:
             primary.client.raw(*line.split())
+        # Redis can reply twice to a TS.ADD if two rules have the same destination. Skip such replies.
+        reply = primary.client.raw("PING")
+        while reply != b"+PONG\r\n":
+            reply = primary.client.read()
         assert primary.client("WAIT", 1, 10_000) == b"1", (lines, replica.log())
         for key in "abcde":
             expected, found = (it.client.raw("TS.RANGE", key, "-", "+") for it in (primary, replica))
@@ -255,6 +259,25 @@ def compare_returned_samples_on_replica(primary, replica):
     replica.client("REPLICAOF", "NO", "ONE")
 
 
+def check_negative_timestamps(redis, cairn):
+    """Redis accepts them in increments. A replica must go on, and load such a series with each kind of rule."""
+    follow(cairn, redis)
+    keys = [f"negative-{name}" for name in AGGREGATORS]
+    for key, name, encoding in zip(keys, AGGREGATORS, cycle(["COMPRESSED", "UNCOMPRESSED"])):
+        redis.client("TS.ADD", key, 1, 1, "ENCODING", encoding)
+        redis.client("TS.CREATE", f"{key}-buckets")
+        redis.client("TS.CREATERULE", key, f"{key}-buckets", "AGGREGATION", name, 10)
+        for line in ["ADD {} 12 1", "INCRBY {} 1 TIMESTAMP -50", "ADD {} 25 2", "DECRBY {} 1 TIMESTAMP -1"]:
+            redis.client(*f"TS.{line}".format(key).split())
+    assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
+    expected = [redis.client.raw("TS.RANGE", key, "-", "+") for key in keys]
+    assert [cairn.client.raw("TS.RANGE", key, "-", "+") for key in keys] == expected
+    cairn.client("REPLICAOF", "NO", "ONE")
+    for key in [*keys, *(f"{key}-buckets" for key in keys)]:
+        cairn.client("RESTORE", key, 0, redis.client("DUMP", key), "REPLACE")
+    assert [cairn.client.raw("TS.RANGE", key, "-", "+") for key in keys] == expected
+
+
 def check_refused_sample(redis, cairn):
     """A replica must report a sample of TS.MADD that it cannot add."""
     redis.client("TS.CREATE", "refused")
@@ -295,6 +318,7 @@ def main():
             compare_replaced_destination(*pair)
             compare_keys_like_options(*pair)
             compare_ignored_buckets(*pair, random)
+        check_negative_timestamps(redis, cairn)
         check_refused_sample(redis, cairn)
     print("ok  rules on replicas\n4 passed, 0 failed")
 

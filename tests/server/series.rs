@@ -1,11 +1,12 @@
 //! Time series in a running server. `conformance.rs` covers their storage, and `tests/modules/series_commands.py`
 //! compares them with RedisTimeSeries.
 
-use std::thread;
+use std::{fs, thread};
 
 use crate::atomic_moves::{move_slots, send_all};
 use crate::conformance::{assert_in_sync, check_fixtures};
 use crate::discarded_writes::{OPTIONS, follow};
+use crate::search::fixture;
 use crate::support::{
     Client, DataDirectory, Protocol, Random, Reply, Server, check, run_on_owner, seed_from_environment, start_cluster,
 };
@@ -386,4 +387,22 @@ fn stored_series_are_read() {
         TS.RANGE short - +                            => [[:1 +1] [:2 +2] [:99 +4]]
     "#;
     check_fixtures("series", conversation);
+}
+
+/// Redis accepts a negative timestamp in an increment. `tests/fixtures/make-series-negative` has written the files.
+#[test]
+fn samples_of_redis_with_negative_timestamps_are_left_out() {
+    let conversation = r#"
+        TS.INCRBY raw 1 TIMESTAMP -1 => contains "nonnegative"
+        TS.RANGE raw - +             => [[:1 +1] [:2 +2] [:3 +4]]
+        TS.QUERYINDEX room=hall      => ["new"]
+        TS.GET new                   => []
+        TS.ADD raw 10 0
+        TS.RANGE sums - +            => [[:0 +7]]
+    "#;
+    let (snapshot, commands) = (DataDirectory::new(), DataDirectory::new());
+    fs::copy(fixture("series-negative-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
+    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
+    fs::copy(fixture("series-negative-redis-8.8.aof"), commands.path("appendonly.aof")).unwrap();
+    check(&mut Server::start_on(&commands, &[]).kill_and_restart(&commands, &[]).client(), conversation);
 }

@@ -13,7 +13,6 @@
 
 use super::fields::{Out, read_integers, write_integers};
 use crate::bytes::{BitReader, BitWriter};
-use crate::storage::Loader;
 use crate::{Error, Field, Sample, Source, check};
 
 const CHANGE_WIDTHS: [u32; 6] = [5, 8, 11, 15, 32, 64];
@@ -48,7 +47,7 @@ pub(super) fn write(timestamps: &[u64], values: &[f64], bytes_min: usize, out: O
     out(Field::Text(&bytes));
 }
 
-pub(super) fn read(source: &mut impl Source, loader: &mut Loader) -> Result<(), Error> {
+pub(super) fn read(source: &mut impl Source, mut push: impl FnMut(Sample) -> Result<(), Error>) -> Result<(), Error> {
     let [_, count, bit_count, first_value, first_timestamp, last_timestamp, _, last_value, _, _] =
         read_integers(source)?;
     let bytes = source.text()?;
@@ -60,7 +59,7 @@ pub(super) fn read(source: &mut impl Source, loader: &mut Loader) -> Result<(), 
             coder.take_timestamp(&mut reader)?;
             coder.take_value(&mut reader)?;
         }
-        loader.push(Sample { timestamp: coder.timestamp, value: f64::from_bits(coder.value) })?;
+        push(Sample { timestamp: coder.timestamp, value: f64::from_bits(coder.value) })?;
     }
     check(count == 0 || (coder.timestamp, coder.value) == (last_timestamp, last_value))
 }

@@ -9,7 +9,7 @@
 //! part  one or more blocks, each after its length
 //! ```
 
-use super::rdb::{read_description, write_description};
+use super::rdb::{Description, read_description, write_description};
 use crate::bytes::{put_text, put_varint, take, take_text, take_varint};
 use crate::storage::{Block, Loader, TAIL_MAX};
 use crate::{Error, Field, Sample, Series, Source, check};
@@ -40,9 +40,9 @@ impl Series {
     pub fn from_head(head: &[u8]) -> Result<Self, Error> {
         let mut head = Head { rest: head };
         check(take(&mut head.rest)? == [VERSION])?;
-        let (series, mut loader) = (read_description(&mut head, DESCRIPTION_VERSION)?.series, Loader::default());
-        let count = head.integer()?;
-        check(count <= TAIL_MAX as u64)?;
+        let Description { series, has_negative_time, .. } = read_description(&mut head, DESCRIPTION_VERSION)?;
+        let (count, mut loader) = (head.integer()?, Loader::default());
+        check(count <= TAIL_MAX as u64 && !has_negative_time)?;
         for _ in 0..count {
             loader.push(Sample { timestamp: head.integer()?, value: head.double()? })?;
         }

@@ -8,6 +8,8 @@
 //! plain chunk  first timestamp, number of samples, size in bytes, 8 + 8 little-endian bytes for each sample
 //! ```
 //! As in Redis, the "newest" fields hold the sample that IGNORE uses. After a correction, newer samples can exist.
+//!
+//! TS.INCRBY of Redis accepts a negative timestamp, which no range can show. The load leaves out such samples.
 
 use std::ops::ControlFlow;
 
@@ -110,12 +112,13 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let Description { mut series, contents } = read_description(source, version)?;
+        let Description { mut series, contents, .. } = read_description(source, version)?;
         let mut loader = Loader::default();
+        let mut push = |sample: Sample| if sample.timestamp > TIMESTAMP_MAX { Ok(()) } else { loader.push(sample) };
         for _ in 0..source.integer()? {
             match series.settings.encoding {
-                Encoding::Compressed => gorilla::read(source, &mut loader)?,
-                Encoding::Uncompressed => read_plain(source, &mut loader)?,
+                Encoding::Compressed => gorilla::read(source, &mut push)?,
+                Encoding::Uncompressed => read_plain(source, &mut push)?,
             }
         }
         let samples = loader.finish();
@@ -152,13 +155,15 @@ pub(super) struct Description {
     pub(super) series: Series,
     /// One entry for each rule, in the order of the rules.
     contents: Vec<Content>,
+    /// True if the newest sample has a negative timestamp. Only Redis writes this.
+    pub(super) has_negative_time: bool,
 }
 
 pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<Description, Error> {
     let [retention_ms, chunk_bytes, encoding, newest_timestamp] = read_integers(source)?;
     source.double()?;
     let [_sample_count, policy] = read_integers(source)?;
-    check(newest_timestamp <= TIMESTAMP_MAX)?;
+    let has_negative_time = newest_timestamp > TIMESTAMP_MAX;
     let source_key = read_flag(source)?.then(|| source.text()).transpose()?;
     let ignore = match version {
         VERSION_WITH_IGNORE.. => Ignore { time_ms: source.integer()?, value: source.double()? },
@@ -181,12 +186,12 @@ pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<
     series.set_source(source_key.as_deref());
     let mut contents = Vec::new();
     for _ in 0..source.integer()? {
-        let (rule, content) = rules::read(source, version)?;
+        let (rule, content) = rules::read(source, version, has_negative_time)?;
         contents.push(content);
         series.rules.push(rule);
     }
     series.rules.shrink_to_fit();
-    Ok(Description { series, contents })
+    Ok(Description { series, contents, has_negative_time })
 }
 
 fn write_plain(timestamps: &[u64], values: &[f64], bytes_min: usize, out: Out<'_>) {
@@ -197,12 +202,12 @@ fn write_plain(timestamps: &[u64], values: &[f64], bytes_min: usize, out: Out<'_
     out(Field::Text(&bytes));
 }
 
-fn read_plain(source: &mut impl Source, loader: &mut Loader) -> Result<(), Error> {
+fn read_plain(source: &mut impl Source, mut push: impl FnMut(Sample) -> Result<(), Error>) -> Result<(), Error> {
     let [_, count, _] = read_integers(source)?;
     let bytes = source.text()?;
     let (samples, _) = bytes.as_chunks::<8>().0.as_chunks::<2>();
     check(count <= samples.len() as u64)?;
     samples[..count as usize].iter().try_for_each(|[timestamp, value]| {
-        loader.push(Sample { timestamp: u64::from_le_bytes(*timestamp), value: f64::from_le_bytes(*value) })
+        push(Sample { timestamp: u64::from_le_bytes(*timestamp), value: f64::from_le_bytes(*value) })
     })
 }
