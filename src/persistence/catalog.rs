@@ -41,7 +41,7 @@ fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> 
 
 /// Sets the directory where changes of the catalog are saved.
 pub fn set_storage(engine: &Engine, storage: &Arc<dyn Storage>) -> Result<(), String> {
-    engine.catalog.set_storage(storage).map_err(|error| error.to_string())
+    engine.catalog.set_storage(storage)
 }
 
 /// Loads a library or the definition of an index. Replaces an existing one with the same name.

@@ -283,7 +283,8 @@ impl LogStore {
         Ok(outcome)
     }
 
-    /// Lets the history of the indexes drop its changes before `keep_from_ms`. Does nothing if the log is closed.
+    /// Trims the history of the indexes if a trim is due, and refuses restores to the removed period. Does nothing if the
+    /// log is closed.
     pub(super) fn trim_index_history(&self, keep_from_ms: u64) -> io::Result<()> {
         let checkpointer = self.checkpointer.lock();
         let forbid = |last_ms| self.forbid_restores_before(last_ms);

@@ -17,7 +17,7 @@ use super::offline_log::OfflineLog;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::timestamp;
 use crate::engine::catalog;
-use crate::engine::catalog::history::Coverage;
+use crate::engine::catalog::history::{Coverage, StoredHistory};
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -68,9 +68,10 @@ pub fn restore(
     let recovered = offline_log.journal.as_ref().map_err(ToString::to_string)?;
     check_restorable(&offline_log.version, moment_ms)?;
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
+    let history = offline_log.index_history().map_err(|error| error.to_string())?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
-    let written = write_catalog(offline_log, moment_ms, storage)
+    let written = write_catalog(offline_log, &history, moment_ms, storage)
         .map_err(|error| catalog::CatalogError::Write(error).to_string())
         .and_then(|coverage| Ok((write_slots(offline_log, &last_sequences, storage.clone(), step)?, coverage)));
     let outcome = written.map_err(|error| format!("{}: {error}", into.display()))?;
@@ -78,12 +79,16 @@ pub fn restore(
 }
 
 /// Writes the current functions, and the indexes and their history as they were at `moment_ms`.
-fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, storage: &Arc<dyn Storage>) -> io::Result<Coverage> {
+fn write_catalog(
+    offline_log: &OfflineLog,
+    history: &StoredHistory,
+    moment_ms: u64,
+    storage: &Arc<dyn Storage>,
+) -> io::Result<Coverage> {
     let (mut items, mut definitions) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
     items.retain(|item| !Definitions::is_stored_form(item) || definitions.load(item).is_none());
-    let history = offline_log.index_history()?;
     let coverage = history.undo_after(moment_ms, &mut definitions);
-    history.copy_until(moment_ms, storage)?;
+    history.write_until(moment_ms, coverage, &**storage)?;
     catalog::file::write(items.iter().map(Vec::as_slice).chain(definitions.stored_forms()), storage)?;
     Ok(coverage)
 }

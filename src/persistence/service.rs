@@ -501,11 +501,12 @@ impl PersistenceService {
         // Without pauses, a worker on the same core would wait until all slots are counted.
         let mut pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
         let space = is_due.then(|| (log.totals(&mut || pacer.pause()), log.tablespace.current().disk_bytes()));
-        let has_new_changes = log.journal.has_new_changes();
+        let (has_new_changes, gap_ms) = (log.journal.has_new_changes(), self.engine.catalog.history_gap_ms());
         let mut state = self.state.lock();
         let can_free_space = has_new_changes || !state.is_compacted;
         let report = &mut state.log_status;
         report.is_enabled = true;
+        report.index_history_gap_ms = gap_ms;
         report.stop_reason = log.stop_reason();
         (report.journal_bytes, report.checkpoint_due_bytes) =
             (log.journal.unreleased_bytes(), log.checkpoint_due_bytes());

@@ -12,7 +12,7 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
-use crate::engine::catalog::history;
+use crate::engine::catalog::history::{self, FileState};
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::journal_recovery::{RecoveredJournal, RecoveryMode};
 use crate::log::record::record_bytes;
@@ -143,9 +143,12 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
     if let Err(reason) = &offline_log.functions {
         report.add(ToolStatus::Damaged, format!("damage: {reason}"));
     }
-    if !offline_log.index_history().is_ok_and(|history| !history.is_damaged) {
-        report
-            .add(ToolStatus::Incomplete, format!("damage: {}: the file cannot be read to its end", history::FILE_NAME));
+    match offline_log.index_history().map(|history| history.state) {
+        Ok(FileState::Intact | FileState::Missing) => {}
+        Ok(FileState::Damaged) => {
+            report.add(ToolStatus::Incomplete, format!("damage: {}: the file is damaged", history::FILE_NAME));
+        }
+        Err(error) => report.add(ToolStatus::Damaged, format!("damage: {error}")),
     }
     let slot_log_bytes: u64 = offline_log.version.slot_logs().map(|(_, log)| log.bytes).sum();
     progress.set_length(slot_log_bytes + offline_log.journal.as_ref().map_or(0, |journal| journal.bytes));

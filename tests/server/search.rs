@@ -142,6 +142,8 @@ fn the_catalog_of_an_interrupted_commit_counts_if_the_log_has_its_record() {
         let slot = SlotId::of_key(b"p:1").number();
         let prepared = directory.path(&format!("data/cairn-log/functions-{slot:04x}{sequence}"));
         fs::copy(fixture("search-cluster-v1/functions"), &prepared).unwrap();
+        // The fixture has no history of its indexes.
+        fs::write(directory.path("data/cairn-log/index-history"), []).unwrap();
         let moment = crate::backup::moment();
         cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("copy")]).expect(0, "");
         // The first start appends record 2. The second one must not take it for the record of the transaction.

@@ -79,9 +79,16 @@ fn a_stored_history_is_read_and_its_damage_is_reported() {
     bytes[20] ^= 1;
     fs::write(&path, bytes).unwrap();
     cairn(&["check", &directory.text("data")]).expect(1, "index-history");
-    check(&mut directory.serve("data", &[]).client(), "FT._LIST => [+other +v2]");
-    cairn(&["restore", &directory.text("data"), "--to", moment.trim(), "--into", &directory.text("gap")])
-        .expect(1, "The history of the indexes has a gap");
+    let server = directory.serve("data", &["--log-retention", "2000000000"]);
+    check(&mut server.client(), "FT._LIST => [+other +v2]");
+    let address = format!("127.0.0.1:{}", server.port());
+    cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", moment.trim()]).expect(1, "has a gap");
+    drop(server);
+    // The gap stays in a restored directory.
+    for (from, moment, into) in [("data", moment.trim(), "first"), ("first", "1000000000", "second")] {
+        cairn(&["restore", &directory.text(from), "--to", moment, "--into", &directory.text(into)])
+            .expect(1, "The history of the indexes has a gap");
+    }
 }
 
 #[test]

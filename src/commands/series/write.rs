@@ -212,8 +212,16 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     let exists = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.is_some();
     let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
     let timestamp = match words_after(options, "TIMESTAMP") {
-        Some([text, ..]) if cx.session.must_obey() && parse_i64(text).is_some_and(i64::is_negative) => {
-            return skip_negative_sample(cx, args, exists);
+        Some([text, ..])
+            if cx.session.must_obey()
+                && let Some(negative @ ..0) = parse_i64(text) =>
+        {
+            // Redis accepts a negative timestamp here, but no range shows its sample. Keep only the series.
+            if !exists {
+                create_for_sample(cx, args, options)?;
+            }
+            cx.reply.integer(negative);
+            return Ok(());
         }
         Some(words) => parse_timestamp(words.first().unwrap_or(&&b""[..]), now_ms)?,
         None => now_ms,
@@ -231,16 +239,5 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
     cx.reply.unsigned(ignored.unwrap_or(timestamp));
-    Ok(())
-}
-
-/// Redis accepts an increment with a negative timestamp, which no range can show. Like the load of a snapshot, this keeps
-/// the series and leaves out the sample.
-#[cold]
-fn skip_negative_sample(cx: &mut Cx<'_>, args: &[&[u8]], exists: bool) -> CommandResult {
-    if !exists {
-        create_for_sample(cx, args, &args[3..])?;
-    }
-    cx.reply.ok();
     Ok(())
 }

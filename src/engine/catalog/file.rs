@@ -8,10 +8,7 @@
 //! payload with all items | payload with one library | payload with one library | ...
 //! ```
 //! Each payload has the format of FUNCTION DUMP. A later item replaces an earlier one with the same name. FUNCTION
-//! LOAD appends a payload. All other changes write a new file and rename it.
-//!
-//! The first byte of a new payload stays 0 until all other bytes of the payload are on the disk. So after a crash, a
-//! reader can ignore a payload that was not finished. Every other error means that the file is damaged.
+//! LOAD appends a payload. All other changes write a new file and rename it. See [`super::payload_file`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +16,7 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Item, ItemName};
 
+use super::payload_file::{append_payload, payloads, read_all, write_and_rename};
 use super::{Catalog, history};
 use crate::engine::script::flags;
 use crate::log::journal_health::JournalError;
@@ -29,8 +27,6 @@ use crate::rdb::libraries::{self, LibrariesError};
 pub const FILE_NAME: &str = "functions";
 /// The file that gets the changes of a running transaction.
 pub(super) const PENDING_FILE_NAME: &str = "functions.pending";
-/// First byte of a payload that is not finished.
-pub(super) const UNFINISHED: u8 = 0;
 /// Files below this size are not rewritten to save space.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
@@ -154,27 +150,6 @@ impl CatalogFile {
     }
 }
 
-/// Writes a payload at `end`, with its first byte last, and waits until it is on the disk. After an error, tries to
-/// remove it.
-pub(super) fn append_payload(file: &dyn StorageFile, mut payload: Vec<u8>, end: u64) -> io::Result<()> {
-    let first = std::mem::replace(&mut payload[0], UNFINISHED);
-    file.write_at(&payload, end)
-        .and_then(|()| file.sync())
-        .and_then(|()| file.write_at(&[first], end))
-        .and_then(|()| file.sync())
-        .inspect_err(|_| _ = file.set_len(end))
-}
-
-/// Iterates over the finished payloads, up to the first error. Gives the items and the end of each.
-pub(super) fn payloads(bytes: &[u8]) -> impl Iterator<Item = Result<(Vec<Vec<u8>>, usize), LibrariesError>> {
-    let mut next = Some(0);
-    std::iter::from_fn(move || {
-        let start = next.take().filter(|start| bytes.get(*start).is_some_and(|first| *first != UNFINISHED))?;
-        let payload = libraries::decode_first(&bytes[start..]).map(|(items, length)| (items, start + length));
-        Some(payload.inspect(|(_, end)| next = Some(*end)))
-    })
-}
-
 /// Returns a payload with these items. It is not compressed, because compression takes much longer than writing.
 fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     libraries::encode(codes, false)
@@ -183,21 +158,12 @@ fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// Writes a new file with these items and waits until it is on the disk. Returns its size.
 pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storage>) -> io::Result<usize> {
     let payload = encode(codes);
-    replace_file(storage, FILE_NAME, &payload).map(|()| payload.len())
+    write_and_rename(&**storage, FILE_NAME, &payload)?;
+    storage.sync_directory().map(|()| payload.len())
 }
 
-pub(super) fn replace_file(storage: &Arc<dyn Storage>, name: &str, bytes: &[u8]) -> io::Result<()> {
-    write_and_rename(&**storage, name, bytes)?;
-    storage.sync_directory()
-}
-
-/// Writes and syncs a temporary file, and renames it to `name`. Does not sync the directory.
-pub(super) fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Result<Arc<dyn StorageFile>> {
-    let new_name = format!("{name}.new");
-    let file = storage.create(&new_name)?;
-    let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| storage.rename(&new_name, name));
-    // An incomplete file would keep the last free space of a full disk.
-    written.map(|()| file).inspect_err(|_| _ = storage.remove(&new_name))
+fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>> {
+    read_all(&*storage.open(name)?)
 }
 
 /// Returns true for a temporary file of the catalog. A start removes such files.
@@ -210,13 +176,6 @@ pub(super) fn is_leftover(name: &str) -> bool {
 pub(super) fn rename(storage: &dyn Storage, from: &str, to: &str) -> io::Result<()> {
     storage.rename(from, to)?;
     storage.sync_directory()
-}
-
-pub(super) fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>> {
-    let file = storage.open(name)?;
-    let mut bytes = vec![0; file.len()? as usize];
-    file.read_at(&mut bytes, 0)?;
-    Ok(bytes)
 }
 
 /// Returns the items in the order of [`Catalog::items`], and the end of the last finished payload.
@@ -271,6 +230,7 @@ pub(super) fn read_items(storage: &dyn Storage, name: &str) -> Result<Vec<Vec<u8
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::catalog::payload_file::UNFINISHED;
 
     fn code(name: &str, body: &str) -> Vec<u8> {
         format!("#!lua name={name}\n{body}").into_bytes()

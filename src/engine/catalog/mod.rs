@@ -8,6 +8,7 @@
 
 pub mod file;
 pub mod history;
+mod payload_file;
 pub mod transaction;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::file::CatalogFile;
-use self::history::{Coverage, HistoryFile, StoredHistory};
+use self::history::{HistoryFile, StoredHistory};
 use super::script::{Function, Library};
 use crate::base::clock;
 use crate::log::storage::Storage;
@@ -134,15 +135,20 @@ impl CatalogStore {
         self.current.read().clone()
     }
 
-    /// Returns the catalog for a restore to the Unix time `moment_ms`.
-    pub fn for_moment(&self, moment_ms: u64) -> io::Result<(Catalog, Coverage)> {
+    /// Returns the catalog for a restore to the Unix time `moment_ms`. See also [`CatalogStore::history_gap_ms`].
+    pub fn for_moment(&self, moment_ms: u64) -> io::Result<Catalog> {
         let (mut catalog, history) = {
             let files = self.files.lock();
             let files = files.as_ref().ok_or_else(|| io::Error::other("the log is off"))?;
-            ((*self.committed()).clone(), StoredHistory::read(&*files.catalog.storage)?)
+            ((*self.committed()).clone(), files.history.read()?)
         };
-        let coverage = history.undo_after(moment_ms, &mut catalog.indexes);
-        Ok((catalog, coverage))
+        let _ = StoredHistory::decode(history).undo_after(moment_ms, &mut catalog.indexes);
+        Ok(catalog)
+    }
+
+    /// Returns the Unix time before which the history may lack changes, or 0.
+    pub fn history_gap_ms(&self) -> u64 {
+        self.files.lock().as_ref().map_or(0, |files| files.history.gap_ms)
     }
 
     /// See [`HistoryFile::untrimmed_bytes`].
@@ -150,17 +156,20 @@ impl CatalogStore {
         self.files.lock().as_ref().map_or(0, |files| files.history.untrimmed_bytes())
     }
 
-    /// If the history has grown enough, removes the changes before `keep_from_ms`. First calls `forbid_restores_before`
-    /// with the time of the last one. This call may lock slots.
+    /// If a trim of the history is due, removes the changes before `keep_from_ms`. First calls `forbid_restores_before`
+    /// with the time of the newest change to remove. The files are unlocked then, so the callback may lock slots.
+    /// The caller must prevent other trims, and a change of the storage.
     pub fn trim_history(
         &self,
         keep_from_ms: u64,
         forbid_restores_before: impl FnOnce(u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        let last_ms = self.files.lock().as_mut().map_or(Ok(None), |files| files.history.begin_trim(keep_from_ms))?;
-        let Some(last_ms) = last_ms else { return Ok(()) };
-        forbid_restores_before(last_ms)?;
-        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(last_ms))
+        let bytes = self.files.lock().as_mut().map_or(Ok(None), |files| files.history.begin_trim())?;
+        let Some(old) = bytes.and_then(|bytes| StoredHistory::decode(bytes).old_changes(keep_from_ms)) else {
+            return Ok(());
+        };
+        forbid_restores_before(old.last_ms)?;
+        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(old))
     }
 
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
@@ -215,10 +224,11 @@ impl CatalogStore {
     }
 
     /// Stores the catalog in the directory of a log from now on.
-    pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), CatalogError> {
+    pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), String> {
         let mut files = self.files.lock();
-        let history = HistoryFile::open(storage).map_err(CatalogError::Write)?;
-        let catalog = CatalogFile::create(storage, &self.current()).map_err(CatalogError::Write)?;
+        let current = self.current();
+        let history = HistoryFile::open(storage, &current.indexes).map_err(|error| error.to_string())?;
+        let catalog = CatalogFile::create(storage, &current).map_err(|error| CatalogError::Write(error).to_string())?;
         *files = Some(Files { catalog, history });
         Ok(())
     }

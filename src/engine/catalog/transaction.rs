@@ -12,9 +12,8 @@
 //! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
 //! transaction without records skips this step.
 //!
-//! Step 2 begins with the entries of the [`history`]. The renames need no disk space, and the space for
-//! these entries and the records is reserved. An error in step 2 or 3 makes the log fail, because the memory already has
-//! the changes.
+//! Step 2 first appends to the [`history`]. The space for this and for the records is reserved, and the renames need
+//! none. An error in step 2 or 3 makes the log fail, because the memory already has the changes.
 
 use std::io;
 use std::sync::Arc;

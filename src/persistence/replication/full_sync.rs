@@ -19,7 +19,6 @@ use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::catalog::Catalog;
-use crate::engine::catalog::history::Coverage;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::full_sync::{FullSync, FullSyncs, unlinked_file};
 use crate::engine::replication::replication_stream::ReplicationCursor;
@@ -172,15 +171,14 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
-    log: &LogHistory,
+    read_log: impl FnOnce(&mut dyn Pacer) -> io::Result<LogHistory>,
     moment_ms: u64,
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
+    // Get the catalog first. Then the check also notices an earlier trim of its history.
+    let catalog = engine.catalog.for_moment(moment_ms)?;
+    let (log, config) = (&read_log(pacer)?, engine.config.load());
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
-    let (config, (catalog, coverage)) = (engine.config.load(), engine.catalog.for_moment(moment_ms)?);
-    if coverage == Coverage::HasGap {
-        tracing::warn!("The history of the indexes has a gap. This backup can have later changes of indexes.");
-    }
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
@@ -221,7 +219,7 @@ pub(in crate::persistence) fn run_earlier_full_sync(
     read_log: impl FnOnce(&mut dyn Pacer) -> io::Result<LogHistory>,
     pacer: &mut dyn Pacer,
 ) {
-    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, &read_log(pacer)?, moment_ms, pacer));
+    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, read_log, moment_ms, pacer));
 }
 
 /// Calls `write`, logs its result, and ends the full sync.

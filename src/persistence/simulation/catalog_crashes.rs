@@ -12,12 +12,11 @@ use super::change_history::ChangeHistory;
 use super::clients::WorkerClients;
 use super::commands::{self, RequestWords, parse_request};
 use super::seeds::run_seeds;
-use super::server::{FILE_BYTES, SimulatedServer};
+use super::server::{DiskHealth, FILE_BYTES, SimulatedServer};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::engine::EffectSink;
-use crate::engine::catalog::history::Coverage;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 
 /// Number of seeds in a normal test run.
@@ -80,7 +79,7 @@ fn run_seed(seed: u64, directory: &Path) {
     let image_directory = directory.join("image");
     fs::create_dir_all(&image_directory).expect("a directory");
     for _ in 0..REQUESTS {
-        let server = SimulatedServer::start(&disk, false, directory, &history, &mut rng).expect("a start");
+        let server = SimulatedServer::start(&disk, DiskHealth::Good, directory, &history, &mut rng).expect("a start");
         server.wait_until_writable(false);
         history.lock().truncate(&state_of(&server).1.into_iter().collect());
         let setup = ["FT.CREATE own PREFIX 1 own: SCHEMA tag TAG", "HSET own:1 tag a", "HSET own:2 tag b"];
@@ -96,8 +95,9 @@ fn run_seed(seed: u64, directory: &Path) {
         let recovered_state = |image: &SimulatedDisk, rng: &mut Rng| {
             let server =
                 SimulatedServer::recover(&image.after_kill(), &image_directory, &history, rng).expect("a start");
-            let (restored, coverage) = server.engine.catalog.for_moment(moment_ms).expect("a history");
-            assert_eq!((&restored.indexes.encode(), coverage), (&old_indexes, Coverage::Complete));
+            let catalog = &server.engine.catalog;
+            assert_eq!(catalog.for_moment(moment_ms).expect("a history").indexes.encode(), old_indexes);
+            assert_eq!(catalog.history_gap_ms(), 0);
             state_of(&server)
         };
         let (is_refused, mut images) = run_with_crashes(&server, &disk, &mut rng);

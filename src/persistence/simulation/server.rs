@@ -42,6 +42,12 @@ const CHECKPOINT_BYTES: u64 = 4096;
 /// Time limit for everything that the tests wait for.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DiskHealth {
+    Good,
+    FullOrFaulty,
+}
+
 pub struct SimulatedServer {
     pub engine: Arc<Engine>,
     pub log: Arc<LogStore>,
@@ -63,7 +69,7 @@ pub fn engine() -> Arc<Engine> {
 }
 
 /// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes.
-fn open_indexes(engine: &Arc<Engine>, has_bad_disk: bool) {
+fn open_indexes(engine: &Arc<Engine>, health: DiskHealth) {
     let index = |line: &str| {
         let definition = Definition::parse(line.split(' ').map(Vec::from).collect()).unwrap();
         let item = Item::Index(NamedDefinition::new(line.into(), definition.into()));
@@ -74,14 +80,17 @@ fn open_indexes(engine: &Arc<Engine>, has_bad_disk: bool) {
         catalog.indexes.apply(lines.map(index));
         Ok(())
     });
-    // After a write error, the server runs with the indexes that it has.
-    assert!(added.is_ok() || has_bad_disk && matches!(added, Err(CatalogError::Write(_))), "{added:?}");
+    match added {
+        // The server runs with the indexes that it has.
+        Err(CatalogError::Write(_)) if health == DiskHealth::FullOrFaulty => {}
+        added => added.expect("nothing is wrong with the disk"),
+    }
     engine.run_no_index_jobs();
     engine.open_indexes();
     engine.check_indexes();
 }
 
-/// The limit of the disk is higher, for the journal.
+/// Checks the size limit of the tablespace files. The simulated disk allows larger files, because the journal needs them.
 fn check_tablespace_lengths(disk: &SimulatedDisk) {
     for name in disk.file_names().unwrap().iter().filter(|name| name.starts_with("slots-")) {
         let length = disk.open(name).and_then(|file| file.len()).unwrap();
@@ -110,16 +119,14 @@ fn options(rng: &mut Rng) -> LogOptions {
 
 impl SimulatedServer {
     /// Starts a server with the data on `disk`, and adds indexes. Only the lock file is in `directory`.
-    /// `has_bad_disk` means that the disk is full, or has planned errors.
     pub fn start(
         disk: &SimulatedDisk,
-        has_bad_disk: bool,
+        health: DiskHealth,
         directory: &Path,
         history: &Arc<Mutex<ChangeHistory>>,
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
-        SimulatedServer::recover(disk, directory, history, rng)
-            .inspect(|server| open_indexes(&server.engine, has_bad_disk))
+        SimulatedServer::recover(disk, directory, history, rng).inspect(|server| open_indexes(&server.engine, health))
     }
 
     /// Like [`SimulatedServer::start`], but leaves the catalog as it is, and opens no index.

@@ -37,6 +37,8 @@ struct ShardCopy {
     used: SlotSet,
     /// False if the node may have lagged behind its primary at that moment.
     was_primary: bool,
+    /// True if the history of the indexes may lack changes after that moment.
+    has_index_gap: bool,
 }
 
 struct Request<'a> {
@@ -46,7 +48,8 @@ struct Request<'a> {
     had_cluster: bool,
 }
 
-/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica or in no cluster at that moment.
+/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica or in no cluster at that moment,
+/// or whose history of indexes has a gap.
 pub(super) fn copy(
     server: &str,
     downloader: &Downloader<'_>,
@@ -83,12 +86,16 @@ pub(super) fn copy(
         println!("The cluster was created after this time. The backup has the keys that its nodes had then.");
         status = ToolStatus::Incomplete;
     }
-    for (shard, ShardCopy { mut part, used, was_primary }) in shards.iter().zip(copies) {
+    for (shard, ShardCopy { mut part, used, was_primary, has_index_gap }) in shards.iter().zip(copies) {
         if !was_primary {
             println!(
                 "{} may have been a replica at this time. If it lagged or was down then, it lacks the last writes.",
                 part.node
             );
+            status = ToolStatus::Incomplete;
+        }
+        if has_index_gap {
+            println!("The history of the indexes on {} has a gap. The indexes can have later changes.", part.node);
             status = ToolStatus::Incomplete;
         }
         part.slots = shard.slots.without(&all_used).iter().chain(used.iter()).collect();
@@ -147,10 +154,18 @@ impl Request<'_> {
             let was_primary = history.primary_since_ms <= self.moment_ms;
             let download = self.downloader.begin(address, Some(self.moment_ms));
             match download.and_then(|download| download.store(name.clone(), SlotSet::all())) {
-                Ok((part, used)) => return Ok(ShardCopy { part, used, was_primary }),
+                Ok((part, used)) => {
+                    let has_index_gap = self.has_index_gap(address)?;
+                    return Ok(ShardCopy { part, used, was_primary, has_index_gap });
+                }
                 Err(Failure::Temporary(reason) | Failure::Permanent(reason)) => reasons.push(reason.to_string()),
             }
         }
         Err(reasons.join("\n").into())
+    }
+
+    fn has_index_gap(&self, address: &str) -> Result<bool, ToolError> {
+        let info = Client::connect(address, self.downloader.credentials)?.text(&["INFO", "persistence"])?;
+        Ok(Client::field(&info, "log_index_history_gap_ms").parse().is_ok_and(|gap_ms: u64| gap_ms > self.moment_ms))
     }
 }

@@ -44,7 +44,9 @@ impl Undo {
     /// Returns one undo for each name that differs.
     pub fn between(old: &Definitions, new: &Definitions) -> Vec<Undo> {
         let new_names = new.changes().filter(|(name, _)| old.version(name).is_none());
-        let action = |(name, _): (&ItemName, _)| Action::between(name, lasting(old, name), lasting(new, name));
+        let action = |(name, _): (&ItemName, _)| {
+            Action::between(name, non_temporary_item(old, name), non_temporary_item(new, name))
+        };
         old.changes().chain(new_names).filter_map(action).map(Undo).collect()
     }
 
@@ -94,7 +96,7 @@ impl Undo {
     }
 }
 
-fn lasting<'a>(definitions: &'a Definitions, name: &ItemName) -> Option<&'a Item> {
+fn non_temporary_item<'a>(definitions: &'a Definitions, name: &ItemName) -> Option<&'a Item> {
     definitions.item(name).filter(|item| !item.is_temporary())
 }
 
@@ -179,25 +181,25 @@ impl Part {
 }
 
 impl Definitions {
-    /// Returns to the state before some changes. `undos` has the oldest first. Removes the temporary indexes, because they
-    /// would delete restored keys. The last two arguments are for [`Definitions::with_new_versions`].
+    /// Reverses `undos`, which are sorted from oldest to newest. Removes the temporary indexes, because they would delete
+    /// restored keys. The last two arguments are for [`Definitions::with_new_versions`].
     ///
-    /// In a cluster, the earlier state gets a new version, so it spreads to the other shards. But a name that was created
-    /// later is only forgotten, because this node may have heard of it late. If another shard has it, it comes back.
+    /// In a cluster, the reversed changes get a new version, so they spread to the other shards. But a name that was
+    /// created later is removed without a version. Another shard may have had it earlier, and can send it again.
     pub fn undo(&mut self, undos: Vec<Undo>, unix_ms: u64, random: u64) {
-        let lasting_items = self.items().filter(|item| !item.is_temporary());
-        let mut earlier: BTreeMap<ItemName, Item> = lasting_items.map(|item| (item.name(), item.clone())).collect();
+        let items = self.items().filter(|item| !item.is_temporary());
+        let mut earlier: BTreeMap<ItemName, Item> = items.map(|item| (item.name(), item.clone())).collect();
         undos.into_iter().rev().for_each(|undo| undo.apply(&mut earlier));
         // A dictionary can only be empty if undos are missing.
         earlier.retain(|_, item| !matches!(item, Item::Dictionary(dictionary) if dictionary.words.is_empty()));
 
-        // An index must not come back if it has a name or an alias of a restored one.
+        // If a later index shares a name or an alias with a restored index, remove it on all shards.
         let taken: BTreeSet<&[u8]> = earlier.values().flat_map(index_names).collect();
         let must_go = |item: &&Item| item.is_temporary() || index_names(item).any(|name| taken.contains(name));
         let later = self.items().filter(|item| !earlier.contains_key(&item.name()));
-        let (removed, forgotten): (Vec<&Item>, Vec<&Item>) = later.partition(must_go);
+        let (removed, unversioned): (Vec<&Item>, Vec<&Item>) = later.partition(must_go);
         let removals = |items: Vec<&Item>| items.iter().map(|item| (item.name(), None)).collect::<Vec<Change>>();
-        let (mut changes, forgotten) = (removals(removed), removals(forgotten));
+        let (mut changes, unversioned) = (removals(removed), removals(unversioned));
         earlier.retain(|name, item| self.item(name) != Some(item));
         changes.extend(earlier.into_iter().map(|(name, item)| (name, Some(item))));
 
@@ -206,7 +208,7 @@ impl Definitions {
         } else {
             self.merge(&self.with_new_versions(changes, unix_ms, random));
         }
-        self.apply(forgotten);
+        self.apply(unversioned);
     }
 }
 

@@ -67,9 +67,10 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
 pub(super) fn read(source: &mut impl Source, version: u8, has_negative_time: bool) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
-    check(start <= TIMESTAMP_MAX || start == NOT_OPEN || has_negative_time)?;
+    let start = if has_negative_time { NOT_OPEN } else { start };
+    check(start <= TIMESTAMP_MAX || start == NOT_OPEN)?;
     let mut rule = Rule::new(&destination, from_code(code, &Aggregator::ALL)?, Buckets::new(duration_ms, alignment)?);
-    rule.open = (start != NOT_OPEN && !has_negative_time).then(|| rule.buckets.around(start));
+    rule.open = (start != NOT_OPEN).then(|| rule.buckets.around(start));
     let has_flag = version < VERSION_WITH_FLAG || read_flag(source)?;
     rule.accumulator.has_samples = has_flag && rule.open.is_some();
     let (state, content) = read_state(source, &rule)?;
