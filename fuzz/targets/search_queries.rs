@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use cairn_search::{
     AggregateError, Aggregation, Completion, Definition, Definitions, Dialect, Expression, Index, Item, Marker,
-    NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Row, Scalar, Scorer,
-    SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary, Undo,
+    NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Rollback, Row,
+    Scalar, Scorer, SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary, Undo,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -82,9 +82,10 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(Item::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
     stored.splice(input.len() % stored.len().., text.iter().copied());
     let _ = Item::decode(&stored);
-    for start in [&b"#!remove 1\n"[..], b"#!edit 1\n"] {
-        let stored = [start, input].concat();
-        assert!(Undo::decode(&stored).is_none_or(|undo| undo.encode() == stored));
+    if let Some(undo) = Undo::decode(input) {
+        let mut rollback = Rollback::new(&Definitions::default());
+        rollback.apply(undo);
+        assert!(Definitions::decode(&rollback.finish().encode()).is_some());
     }
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
     let _ = (aggregate(&definition, &snapshots[0], text, values.last().unwrap_or(first)), Definitions::decode(input));

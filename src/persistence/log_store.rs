@@ -283,14 +283,6 @@ impl LogStore {
         Ok(outcome)
     }
 
-    /// Trims the history of the indexes if a trim is due, and refuses restores to the removed period. Does nothing if the
-    /// log is closed.
-    pub(super) fn trim_index_history(&self, keep_from_ms: u64) -> io::Result<()> {
-        let checkpointer = self.checkpointer.lock();
-        let forbid = |last_ms| self.forbid_restores_before(last_ms);
-        checkpointer.as_ref().map_or(Ok(()), |_| self.engine.catalog.trim_history(keep_from_ms, forbid))
-    }
-
     /// Advances the sequence number of each slot past the records that recovery has dropped. Later recoveries then
     /// ignore these records. This is needed if their segments stay in the journal because of a refused (damaged) slot.
     fn skip_dropped_records(&self) -> io::Result<()> {
@@ -421,10 +413,6 @@ impl LogStore {
     /// Makes `cairn restore` refuse all times before now. Called when a new log is complete, because earlier it had
     /// only a part of the data set.
     pub fn forbid_earlier_restores(&self) -> io::Result<()> {
-        self.forbid_restores_before(clock::unix_ms())
-    }
-
-    fn forbid_restores_before(&self, restorable_from_ms: u64) -> io::Result<()> {
         // A restore checks `restorable_from_ms` of every slot, so it is enough to set it in one slot. The records of
         // this slot stay unchanged. An empty data set also needs the limit, because it may have had keys earlier.
         let has_keys = |slot: &SlotId| self.key_counter.live_keys(*slot).is_some_and(|keys| keys > 0);
@@ -432,7 +420,7 @@ impl LogStore {
         let mut batch = self.tablespace.start_batch();
         let last_sequence = batch.base_version().slot_log(slot).last_sequence;
         let buffer_start = batch.buffer().len();
-        let change = SlotLogChange { buffer_start, last_sequence, restorable_from_ms };
+        let change = SlotLogChange { buffer_start, last_sequence, restorable_from_ms: clock::unix_ms() };
         batch.append(slot, change).map_err(io::Error::other)?;
         batch.publish(self.journal.journal_bounds(&[]), &mut || {})
     }

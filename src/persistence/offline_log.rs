@@ -16,7 +16,6 @@ use super::slot_history;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
 use crate::engine::catalog;
-use crate::engine::catalog::history::StoredHistory;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
 use crate::log::journal_recovery::{
@@ -177,8 +176,8 @@ impl OfflineLog {
         self.journal.as_ref().map_or(&self.empty_index, |recovered| &recovered.index)
     }
 
-    pub fn index_history(&self) -> io::Result<StoredHistory> {
-        StoredHistory::read(&self.disk)
+    pub fn storage(&self) -> &dyn Storage {
+        &self.disk
     }
 
     /// Returns all slots that have records, even if these are damaged, in ascending order.

@@ -15,9 +15,9 @@ use cairn_search::Definitions;
 use super::log_directory::LogDirectory;
 use super::offline_log::OfflineLog;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::base::timestamp;
+use crate::base::{clock, random, timestamp};
 use crate::engine::catalog;
-use crate::engine::catalog::history::{Coverage, StoredHistory};
+use crate::engine::catalog::history::{Earlier, History};
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -32,6 +32,8 @@ pub struct RestoreStats {
     pub records: u64,
     /// Time of the last record, or 0 if there are none.
     pub last_ms: u64,
+    /// True if the history of the indexes may lack changes after the restored time.
+    pub has_index_gap: bool,
 }
 
 /// Returns the earliest time that can be restored, and the slot that determines it. Returns `None` if every time can be
@@ -64,33 +66,34 @@ pub fn restore(
     moment_ms: u64,
     into: &Path,
     step: &mut dyn FnMut(SlotId),
-) -> Result<(RestoreStats, Coverage), String> {
+) -> Result<RestoreStats, String> {
     let recovered = offline_log.journal.as_ref().map_err(ToString::to_string)?;
     check_restorable(&offline_log.version, moment_ms)?;
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
-    let history = offline_log.index_history().map_err(|error| error.to_string())?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
-    let written = write_catalog(offline_log, &history, moment_ms, storage)
-        .map_err(|error| catalog::CatalogError::Write(error).to_string())
-        .and_then(|coverage| Ok((write_slots(offline_log, &last_sequences, storage.clone(), step)?, coverage)));
-    let outcome = written.map_err(|error| format!("{}: {error}", into.display()))?;
-    new.activate().map(|()| outcome)
+    let has_index_gap = write_catalog(offline_log, moment_ms, storage)
+        .map_err(|error| format!("the functions and indexes cannot be restored: {error}"))?;
+    let stats = write_slots(offline_log, &last_sequences, storage.clone(), step)
+        .map_err(|error| format!("{}: {error}", into.display()))?;
+    new.activate().map(|()| RestoreStats { has_index_gap, ..stats })
 }
 
-/// Writes the current functions, and the indexes and their history as they were at `moment_ms`.
-fn write_catalog(
-    offline_log: &OfflineLog,
-    history: &StoredHistory,
-    moment_ms: u64,
-    storage: &Arc<dyn Storage>,
-) -> io::Result<Coverage> {
-    let (mut items, mut definitions) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
-    items.retain(|item| !Definitions::is_stored_form(item) || definitions.load(item).is_none());
-    let coverage = history.undo_after(moment_ms, &mut definitions);
-    history.write_until(moment_ms, coverage, &**storage)?;
-    catalog::file::write(items.iter().map(Vec::as_slice).chain(definitions.stored_forms()), storage)?;
-    Ok(coverage)
+/// Writes the current functions, and the indexes and their history as they were at `moment_ms`. Returns true if this
+/// history has a gap after that time.
+fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storage>) -> io::Result<bool> {
+    let (mut items, mut current) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
+    items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
+    let history = History::read(offline_log.storage())?;
+    let Earlier { mut definitions, flushed } = history.undo_after(offline_log.storage(), moment_ms, &current)?;
+    // In a cluster, a flush on this node has removed the indexes on all shards. They need new versions to come back.
+    let is_removed = |name: &_| current.version(name).is_some() && current.item(name).is_none();
+    let removed = flushed.into_iter().filter(is_removed).filter_map(|name| definitions.item(&name).cloned());
+    let changes = removed.map(|item| (item.name(), Some(item))).collect();
+    definitions.merge(&current.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
+    history.copy_until(offline_log.storage(), moment_ms, &**into)?;
+    catalog::file::write(items.iter().map(Vec::as_slice).chain(definitions.stored_forms()), into)?;
+    Ok(!history.covers(moment_ms, &current))
 }
 
 /// Returns for each slot the sequence number of the last record that is restored.
@@ -165,8 +168,7 @@ fn write_slots(
     for slot in offline_log.slots() {
         step(slot);
         let end = last_sequences[slot.index()];
-        let restorable_from_ms = offline_log.version.slot_log(slot).restorable_from_ms;
-        if end == 0 && restorable_from_ms == 0 {
+        if end == 0 {
             continue;
         }
         let from = batch.buffer().len();
@@ -179,7 +181,8 @@ fn write_slots(
             stats.records += 1;
             stats.last_ms = stats.last_ms.max(record.header.time_ms);
         }
-        stats.slots += u64::from(end > 0);
+        stats.slots += 1;
+        let restorable_from_ms = offline_log.version.slot_log(slot).restorable_from_ms;
         batch
             .replace(slot, SlotLogChange { buffer_start: from, last_sequence: end, restorable_from_ms })
             .map_err(|error| error.to_string())?;
@@ -251,8 +254,8 @@ mod tests {
 
         let offline_log = OfflineLog::open(&from, RecoveryMode::Check).unwrap();
         let mut steps = 0;
-        let (stats, _) = restore(&offline_log, 550, &into, &mut |_| steps += 1).unwrap();
-        assert_eq!(stats, RestoreStats { slots: 2, records: 2, last_ms: 100 });
+        let stats = restore(&offline_log, 550, &into, &mut |_| steps += 1).unwrap();
+        assert_eq!(stats, RestoreStats { slots: 2, records: 2, last_ms: 100, has_index_gap: false });
         assert_eq!(steps, 4);
         let made = OfflineLog::open(&into, RecoveryMode::Check).unwrap();
         assert_eq!([1, 2, 3, 4].map(|number| sequences(&made, number)), [vec![1], vec![], vec![], vec![1]]);
@@ -261,8 +264,8 @@ mod tests {
         assert!(restore(&offline_log, 550, &into, &mut |_| ()).unwrap_err().contains("holds a log already"));
         assert_eq!(sequences(&OfflineLog::open(&into, RecoveryMode::Check).unwrap(), 1), [1]);
         fs::remove_dir_all(&into).unwrap();
-        let (all, _) = restore(&offline_log, 900, &into, &mut |_| ()).unwrap();
-        assert_eq!(all, RestoreStats { slots: 4, records: 8, last_ms: 900 });
+        let all = restore(&offline_log, 900, &into, &mut |_| ()).unwrap();
+        assert_eq!(all, RestoreStats { slots: 4, records: 8, last_ms: 900, has_index_gap: false });
         [from, into].iter().for_each(|path| fs::remove_dir_all(path).unwrap());
     }
 }

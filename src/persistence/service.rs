@@ -439,14 +439,14 @@ impl PersistenceService {
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
         // A checkpoint also trims the history of the indexes.
-        let history_bytes = self.engine.catalog.untrimmed_history_bytes();
+        let history_bytes = self.engine.catalog.old_history_bytes(keep_from_ms);
         let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
         }
         // Pause for as long as the last compaction took, so that a large data set is not compacted all the time.
         let has_paused = now_ms >= state.compacted_ms + state.compaction_took_ms;
-        let can_free_space = has_new_changes || !state.is_compacted;
+        let can_free_space = has_new_changes || !state.is_compacted || history_bytes > 0;
         if is_full && can_free_space && has_paused {
             return Some(true);
         }
@@ -501,12 +501,12 @@ impl PersistenceService {
         // Without pauses, a worker on the same core would wait until all slots are counted.
         let mut pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
         let space = is_due.then(|| (log.totals(&mut || pacer.pause()), log.tablespace.current().disk_bytes()));
-        let (has_new_changes, gap_ms) = (log.journal.has_new_changes(), self.engine.catalog.history_gap_ms());
+        let (has_new_changes, history_from_ms) = (log.journal.has_new_changes(), self.engine.catalog.history_from_ms());
         let mut state = self.state.lock();
         let can_free_space = has_new_changes || !state.is_compacted;
         let report = &mut state.log_status;
         report.is_enabled = true;
-        report.index_history_gap_ms = gap_ms;
+        report.index_history_from_ms = history_from_ms;
         report.stop_reason = log.stop_reason();
         (report.journal_bytes, report.checkpoint_due_bytes) =
             (log.journal.unreleased_bytes(), log.checkpoint_due_bytes());
@@ -562,6 +562,9 @@ impl PersistenceService {
 
     fn checkpoint(&self, log: &LogStore, compact_all: bool) -> Result<(), String> {
         let keep_from_ms = self.keep_from_ms(log);
+        if let Err(error) = self.engine.catalog.trim_history(keep_from_ms) {
+            tracing::warn!("The history of the indexes cannot be trimmed: {error}");
+        }
         let mut pacer = MonitoringPacer {
             service: self,
             log,
@@ -577,9 +580,6 @@ impl PersistenceService {
         if pacer.is_cancelled() {
             // When the server runs again, its first checkpoint moves the remaining records of the journal.
             return outcome.map(drop);
-        }
-        if let Err(error) = log.trim_index_history(keep_from_ms) {
-            tracing::warn!("The history of the indexes cannot be trimmed: {error}");
         }
         let mut state = self.state.lock();
         if compact_all {

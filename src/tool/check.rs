@@ -12,7 +12,7 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
-use crate::engine::catalog::history::{self, FileState};
+use crate::engine::catalog::history::History;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::journal_recovery::{RecoveredJournal, RecoveryMode};
 use crate::log::record::record_bytes;
@@ -143,10 +143,13 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
     if let Err(reason) = &offline_log.functions {
         report.add(ToolStatus::Damaged, format!("damage: {reason}"));
     }
-    match offline_log.index_history().map(|history| history.state) {
-        Ok(FileState::Intact | FileState::Missing) => {}
-        Ok(FileState::Damaged) => {
-            report.add(ToolStatus::Incomplete, format!("damage: {}: the file is damaged", history::FILE_NAME));
+    match History::read(offline_log.storage()) {
+        // The data set is whole. Only a restore to an earlier time needs these files, and it reports the gap.
+        Ok(history) => {
+            history
+                .damaged_names
+                .iter()
+                .for_each(|name| report.add(ToolStatus::Intact, format!("gap: {name} is damaged")));
         }
         Err(error) => report.add(ToolStatus::Damaged, format!("damage: {error}")),
     }

@@ -13,7 +13,6 @@ use super::new_directory::NewDirectory;
 use super::progress::progress_bar;
 use crate::base::quoting::one_line;
 use crate::base::timestamp;
-use crate::engine::catalog::history::Coverage;
 use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory};
@@ -81,9 +80,9 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
     let new_directory = NewDirectory::require_empty(into)?;
     let offline_log = OfflineLog::open(&path, RecoveryMode::Check)?;
     let progress = progress_bar("Restoring", offline_log.slots().len() as u64);
-    let outcome = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.inc(1));
+    let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.inc(1));
     drop(progress);
-    let (restored, coverage) = outcome.inspect_err(|_| new_directory.abandon())?;
+    let restored = stats.inspect_err(|_| new_directory.abandon())?;
     println!(
         "{} has the state of {}: {}, {}, {}",
         into.display(),
@@ -95,11 +94,11 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
             last_ms => format!("last change at {}", timestamp::format(last_ms)),
         }
     );
-    if coverage == Coverage::HasGap {
+    if restored.has_index_gap {
         println!("The history of the indexes has a gap. The indexes can have later changes.");
     }
     match &offline_log.functions {
-        Ok(_) if coverage == Coverage::HasGap => Ok(ToolStatus::Incomplete),
+        Ok(_) if restored.has_index_gap => Ok(ToolStatus::Incomplete),
         Ok(_) => Ok(ToolStatus::Intact),
         Err(reason) => {
             println!("The functions are missing: {}", one_line(reason));

@@ -143,9 +143,9 @@ fn the_catalog_of_an_interrupted_commit_counts_if_the_log_has_its_record() {
         let prepared = directory.path(&format!("data/cairn-log/functions-{slot:04x}{sequence}"));
         fs::copy(fixture("search-cluster-v1/functions"), &prepared).unwrap();
         // The fixture has no history of its indexes.
-        fs::write(directory.path("data/cairn-log/index-history"), []).unwrap();
         let moment = crate::backup::moment();
-        cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("copy")]).expect(0, "");
+        cairn(&["restore", &directory.text("data"), "--to", &moment, "--into", &directory.text("copy")])
+            .expect(1, "has a gap");
         // The first start appends record 2. The second one must not take it for the record of the transaction.
         for name in ["copy", "data", "data"] {
             check(&mut directory.serve(name, &[]).client(), &format!("FT._LIST => {indexes}\nHINCRBY p:1 price 1"));

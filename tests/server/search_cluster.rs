@@ -21,7 +21,7 @@ fn fill(nodes: &[Node], count: usize) {
     writes(count).for_each(|line| assert!(clients.iter_mut().any(|client| !client.run(&line).is_error())));
 }
 
-fn wait_for_indexes(node: &Node, names: &[&str]) {
+pub fn wait_for_indexes(node: &Node, names: &[&str]) {
     wait_until("the node has the definitions", || {
         node.run("FT._LIST").items().iter().map(Reply::text).eq(names.to_vec())
     });

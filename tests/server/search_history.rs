@@ -9,7 +9,8 @@ use cairn::persistence::offline_log::OfflineLog;
 use crate::backup::moment;
 use crate::data_versions::copy as copy_log;
 use crate::search::{SAMPLE, assert_has_sample, fixture};
-use crate::support::{Server, check, start_cluster_with, wait_until};
+use crate::search_cluster::wait_for_indexes;
+use crate::support::{Node, Server, check, start_cluster_with, wait_until};
 use crate::tool::{Directory, cairn};
 
 /// `tests/fixtures/make-index-history` sends the same commands.
@@ -74,11 +75,11 @@ fn a_stored_history_is_read_and_its_damage_is_reported() {
     let (directory, moment) = (Directory::new(), fs::read_to_string(fixture("index-history-v1/moment")).unwrap());
     copy_log("index-history-v1/cairn-log", &directory);
     assert_is_earlier(&restore_to(&directory, "data", moment.trim(), "earlier"));
-    let path = directory.path("data/cairn-log/index-history");
+    let path = directory.path("data/cairn-log/index-history-0000000000000001");
     let mut bytes = fs::read(&path).unwrap();
     bytes[20] ^= 1;
     fs::write(&path, bytes).unwrap();
-    cairn(&["check", &directory.text("data")]).expect(1, "index-history");
+    cairn(&["check", &directory.text("data")]).expect(0, "gap: index-history-0000000000000001 is damaged");
     let server = directory.serve("data", &["--log-retention", "2000000000"]);
     check(&mut server.client(), "FT._LIST => [+other +v2]");
     let address = format!("127.0.0.1:{}", server.port());
@@ -92,31 +93,76 @@ fn a_stored_history_is_read_and_its_damage_is_reported() {
 }
 
 #[test]
-fn a_checkpoint_trims_the_history_and_refuses_earlier_times() {
+fn a_checkpoint_trims_the_history_after_the_retention() {
     let directory = Directory::new();
-    let server = directory.serve("data", &["--log-checkpoint-bytes", "1mb"]);
-    let (earlier, word) = (moment(), "x".repeat(600_000));
-    check(&mut server.client(), &format!("FT.DICTADD d a\nFT.DICTADD d {word}\nFT.DICTDEL d {word}"));
-    let path = directory.path("data/cairn-log/index-history");
-    wait_until("the history is trimmed", || fs::metadata(&path).unwrap().len() < 1000);
-    let later = moment();
-    check(&mut server.client(), "FT.DICTADD d b");
+    let server = directory.serve("data", &["--log-retention", "3600"]);
+    let (earlier, word, mut client) = (moment(), "x".repeat(600_000), server.client());
+    check(&mut client, &format!("FT.DICTADD d a\nFT.DICTADD d {word}\nFT.DICTDEL d {word}"));
+    let (later, first) = (moment(), directory.path("data/cairn-log/index-history-0000000000000001"));
+    check(&mut client, "FT.DICTADD d b\nBGREWRITEAOF");
+    wait_until("the checkpoint ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    assert!(first.exists());
+    // The old history alone causes a checkpoint.
+    check(&mut client, "CONFIG SET log-retention 0 log-checkpoint-bytes 1mb");
+    wait_until("the history is trimmed", || !first.exists());
     drop(server);
     cairn(&["restore", &directory.text("data"), "--to", &earlier, "--into", &directory.text("earlier")])
-        .expect(2, "is too early");
+        .expect(1, "has a gap");
     check(&mut restore_to(&directory, "data", &later, "later").client(), "FT.DICTDUMP d => [\"a\"]");
+}
+
+/// Stops the node, and replaces its log by the state of a moment.
+fn restore_node(node: &mut Node, moment: &str) {
+    let (log, restored) = (node.directory.path("cairn-log"), node.directory.path("restored"));
+    node.server.kill();
+    cairn(&["restore", log.to_str().unwrap(), "--to", moment, "--into", restored.to_str().unwrap()]).expect(0, "");
+    fs::remove_dir_all(&log).unwrap();
+    fs::rename(restored.join("cairn-log"), log).unwrap();
 }
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn a_cluster_returns_to_its_earlier_indexes() {
-    let (nodes, directory) = (start_cluster_with("ccc", 3, &["--log-retention", "3600"]), Directory::new());
-    check(&mut nodes[0].server.client(), EARLIER);
-    let (earlier, address) = (moment(), nodes[0].address());
-    check(&mut nodes[1].server.client(), LATER);
-    cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &earlier]).expect(0, "");
-    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "");
-    assert_is_earlier(&nodes[2].server);
+fn a_cluster_returns_to_its_earlier_indexes_although_a_node_was_down() {
+    for is_stopped in [false, true] {
+        let (mut nodes, directory) = (start_cluster_with("ccc", 3, &["--log-retention", "3600"]), Directory::new());
+        check(
+            &mut nodes[0].server.client(),
+            "FT.CREATE stale SCHEMA a TAG\nFT.ALIASADD shop stale\nFT.DICTADD names x",
+        );
+        nodes[0].server.kill();
+        check(&mut nodes[1].server.client(), &format!("FT.DROPINDEX stale\nFT.DICTDEL names x\n{EARLIER}"));
+        let earlier = moment();
+        nodes[0].restart();
+        wait_for_indexes(&nodes[0], &["other", "v1"]);
+        check(&mut nodes[1].server.client(), LATER);
+        if is_stopped {
+            nodes.iter_mut().for_each(|node| node.server.kill());
+            nodes.iter_mut().for_each(|node| restore_node(node, &earlier));
+            nodes.iter_mut().for_each(Node::restart);
+        } else {
+            wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
+            let address = nodes[1].address();
+            cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &earlier]).expect(0, "");
+            cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "");
+        }
+        nodes.iter().for_each(|node| wait_for_indexes(node, &["other", "v1"]));
+        wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
+        assert_is_earlier(&nodes[0].server);
+    }
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() {
+    let mut nodes = start_cluster_with("ccc", 3, &["--log-retention", "3600"]);
+    // The first shard owns the slot of {bar}.
+    let setup = "FT.CREATE dropped SCHEMA a TAG\nFT.CREATE flushed SCHEMA a TAG\nHSET {bar}1 a x";
+    check(&mut nodes[0].server.client(), setup);
+    let earlier = moment();
+    check(&mut nodes[0].server.client(), "FT.DROPINDEX dropped\nFLUSHALL\nFT.CREATE later SCHEMA a TAG");
+    restore_node(&mut nodes[0], &earlier);
+    nodes[0].restart();
+    nodes.iter().for_each(|node| wait_for_indexes(node, &["flushed", "later"]));
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub use aggregate::{
 };
 pub use definition::{
     Algorithm, Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition,
-    Promise, Sorting, Synonyms, TagOptions, TextOptions, Undo, VectorOptions, Version,
+    Promise, Rollback, Sorting, Synonyms, TagOptions, TextOptions, Undo, VectorOptions, Version,
 };
 pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};

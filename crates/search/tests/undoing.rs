@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_search::{Change, Definition, Definitions, Dictionary, Item, ItemName, NamedDefinition, Undo};
+use cairn_search::{Change, Definition, Definitions, Dictionary, Item, ItemName, NamedDefinition, Rollback, Undo};
 use support::{Random, arguments};
 
 #[allow(dead_code)]
@@ -38,57 +38,45 @@ fn random_change(random: &mut Random) -> Change {
     }
 }
 
-fn is_lasting(item: &&Item) -> bool {
-    !matches!(item, Item::Index(index) if index.definition.is_temporary())
+/// Returns the stored form without the temporary indexes.
+fn expected_form(definitions: &Definitions) -> Vec<u8> {
+    let temporary = definitions.iter().filter(|index| index.definition.is_temporary());
+    let mut expected = definitions.clone();
+    expected.apply(temporary.map(|index| (ItemName::Index(index.name.clone()), None)));
+    expected.encode()
 }
 
 #[test]
-fn each_earlier_state_comes_back() {
+fn each_earlier_state_comes_back_with_its_versions() {
     for mut random in Random::all(50) {
-        let (mut current, mut steps) = (Definitions::default(), Vec::new());
-        for _ in 0..30 {
-            let mut next = current.clone();
-            next.apply((0..=random.below(3)).map(|_| random_change(&mut random)).collect::<Vec<_>>());
+        let (mut current, mut steps, has_versions) = (Definitions::default(), Vec::new(), random.below(2) == 0);
+        for time_ms in 0..30 {
+            let (mut next, changes) = (current.clone(), (0..=random.below(3)).map(|_| random_change(&mut random)));
+            if has_versions {
+                next.merge(&current.with_new_versions(changes.collect(), time_ms, 0));
+            } else {
+                next.apply(changes);
+            }
             let stored: Vec<Vec<u8>> = Undo::between(&current, &next).iter().map(Undo::encode).collect();
-            steps.push((current.clone(), stored));
+            steps.push((expected_form(&current), stored));
             // After a crash, the history can have a change that did not happen.
             if random.below(5) > 0 {
                 current = next;
             }
         }
         for (first, (expected, stored)) in steps.iter().enumerate() {
-            let later = steps[first..].iter().flat_map(|(_, stored)| stored);
-            let mut found = current.clone();
-            found.undo(later.map(|bytes| Undo::decode(bytes).unwrap()).collect(), 0, 0);
-            assert_eq!(Vec::from_iter(found.items()), Vec::from_iter(expected.items().filter(is_lasting)));
-            for bytes in stored {
-                let mut damaged = bytes[..=random.below(bytes.len())].to_vec();
-                *damaged.last_mut().unwrap() ^= 1 << random.below(8);
-                found.undo(Vec::from_iter(Undo::decode(&damaged)), 0, 0);
+            let (mut rollback, later) = (Rollback::new(&current), steps[first..].iter().rev());
+            later.flat_map(|(_, stored)| stored).for_each(|bytes| rollback.apply(Undo::decode(bytes).unwrap()));
+            assert_eq!(&rollback.finish().encode(), expected);
+
+            let mut rollback = Rollback::new(&current);
+            for mut damaged in stored.iter().cloned() {
+                let at = random.below(damaged.len());
+                assert!(Undo::decode(&damaged[..at]).is_none());
+                damaged[at] ^= 1 << random.below(8);
+                Undo::decode(&damaged).into_iter().for_each(|undo| rollback.apply(undo));
             }
+            assert!(Definitions::decode(&rollback.finish().encode()).is_some());
         }
     }
-}
-
-#[test]
-fn a_restored_node_removes_only_conflicting_indexes_from_its_cluster() {
-    let change = |definitions: &Definitions, changes: Vec<Change>| {
-        let mut changed = definitions.clone();
-        changed.merge(&definitions.with_new_versions(changes, 1000, 0));
-        changed
-    };
-    let first = index("v1", "SCHEMA a TAG", &["shop"]);
-    let earlier = change(&Definitions::default(), vec![put(first.clone())]);
-    let later = vec![
-        (ItemName::Index("v1".into()), None),
-        put(index("v2", "SCHEMA b TAG", &["shop"])),
-        put(index("other", "SCHEMA b TAG", &[])),
-        put(index("temporary", "TEMPORARY 9 SCHEMA b TAG", &[])),
-    ];
-    let mut cluster = change(&earlier, later);
-    let mut restored = cluster.clone();
-    restored.undo(Undo::between(&earlier, &cluster), 2000, 0);
-    assert_eq!(Vec::from_iter(restored.iter()), [&first]);
-    cluster.merge(&restored);
-    assert_eq!(Vec::from_iter(cluster.iter().map(|index| &index.name[..])), [&b"other"[..], b"v1"]);
 }

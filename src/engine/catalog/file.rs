@@ -168,7 +168,7 @@ fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>> {
 
 /// Returns true for a temporary file of the catalog. A start removes such files.
 pub(super) fn is_leftover(name: &str) -> bool {
-    let is_own = |stem| [FILE_NAME, PENDING_FILE_NAME, history::FILE_NAME].contains(&stem);
+    let is_own = |stem: &str| [FILE_NAME, PENDING_FILE_NAME].contains(&stem) || stem.starts_with(history::NAME_START);
     name == PENDING_FILE_NAME || name.strip_suffix(".new").is_some_and(is_own)
 }
 

@@ -3,7 +3,7 @@
 //! In a cluster, a last item has the versions of the indexes.
 //!
 //! A change replaces the whole catalog. So a running function keeps its library, and a failed change has no effect. If
-//! there is a log, a file next to the log stores the catalog, see [`CatalogFile`]. Another file has the
+//! there is a log, a file next to the log stores the catalog, see [`CatalogFile`]. Other files have the
 //! [`history`] of the indexes.
 
 pub mod file;
@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use cairn_search::{Definitions, Undo};
+use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::file::CatalogFile;
-use self::history::{HistoryFile, StoredHistory};
+use self::history::{Entry, HistoryWriter};
 use super::script::{Function, Library};
 use crate::base::clock;
 use crate::log::storage::Storage;
@@ -118,7 +118,7 @@ impl fmt::Display for CatalogError {
 
 struct Files {
     catalog: CatalogFile,
-    history: HistoryFile,
+    history: HistoryWriter,
 }
 
 #[derive(Default)]
@@ -135,41 +135,31 @@ impl CatalogStore {
         self.current.read().clone()
     }
 
-    /// Returns the catalog for a restore to the Unix time `moment_ms`. See also [`CatalogStore::history_gap_ms`].
+    /// Returns the current functions, and the indexes of the Unix time `moment_ms`. Before
+    /// [`CatalogStore::history_from_ms`], these indexes can have later changes.
     pub fn for_moment(&self, moment_ms: u64) -> io::Result<Catalog> {
-        let (mut catalog, history) = {
+        let (mut catalog, storage, history) = {
             let files = self.files.lock();
-            let files = files.as_ref().ok_or_else(|| io::Error::other("the log is off"))?;
-            ((*self.committed()).clone(), files.history.read()?)
+            let writer = &files.as_ref().ok_or_else(|| io::Error::other("the log is off"))?.history;
+            ((*self.committed()).clone(), writer.storage.clone(), writer.history.clone())
         };
-        let _ = StoredHistory::decode(history).undo_after(moment_ms, &mut catalog.indexes);
+        catalog.indexes = history.undo_after(&*storage, moment_ms, &catalog.indexes)?.definitions;
         Ok(catalog)
     }
 
-    /// Returns the Unix time before which the history may lack changes, or 0.
-    pub fn history_gap_ms(&self) -> u64 {
-        self.files.lock().as_ref().map_or(0, |files| files.history.gap_ms)
+    /// See [`HistoryWriter::complete_from_ms`].
+    pub fn history_from_ms(&self) -> u64 {
+        self.files.lock().as_ref().map_or(0, |files| files.history.complete_from_ms())
     }
 
-    /// See [`HistoryFile::untrimmed_bytes`].
-    pub fn untrimmed_history_bytes(&self) -> u64 {
-        self.files.lock().as_ref().map_or(0, |files| files.history.untrimmed_bytes())
+    /// See [`HistoryWriter::old_bytes`].
+    pub fn old_history_bytes(&self, keep_from_ms: u64) -> u64 {
+        self.files.lock().as_ref().map_or(0, |files| files.history.old_bytes(keep_from_ms))
     }
 
-    /// If a trim of the history is due, removes the changes before `keep_from_ms`. First calls `forbid_restores_before`
-    /// with the time of the newest change to remove. The files are unlocked then, so the callback may lock slots.
-    /// The caller must prevent other trims, and a change of the storage.
-    pub fn trim_history(
-        &self,
-        keep_from_ms: u64,
-        forbid_restores_before: impl FnOnce(u64) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let bytes = self.files.lock().as_mut().map_or(Ok(None), |files| files.history.begin_trim())?;
-        let Some(old) = bytes.and_then(|bytes| StoredHistory::decode(bytes).old_changes(keep_from_ms)) else {
-            return Ok(());
-        };
-        forbid_restores_before(old.last_ms)?;
-        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(old))
+    /// See [`HistoryWriter::trim`].
+    pub fn trim_history(&self, keep_from_ms: u64) -> io::Result<()> {
+        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(keep_from_ms))
     }
 
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
@@ -207,11 +197,13 @@ impl CatalogStore {
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set).map_err(CatalogError::Invalid)?;
-        let undos = Undo::between(&self.committed().indexes, &set.indexes);
-        // The commit of a transaction appends to the history, because only then the time of its records is known.
-        let is_in_transaction = self.before_transaction.lock().is_some();
-        let noted = if is_in_transaction { history.reserve(&undos) } else { history.append(&undos, clock::unix_ms()) };
-        noted.and_then(|()| file.replace(set.items())).map_err(CatalogError::Write)?;
+        if let Some(entry) = Entry::between(&self.committed().indexes, &set.indexes, clock::unix_ms(), false) {
+            // The commit of a transaction appends the entry, because only then the time of its records is known.
+            let is_in_transaction = self.before_transaction.lock().is_some();
+            let stored = if is_in_transaction { history.reserve(&entry) } else { history.append(&entry) };
+            stored.map_err(CatalogError::Write)?;
+        }
+        file.replace(set.items()).map_err(CatalogError::Write)?;
         *self.current.write() = Arc::new(set);
         Ok(result)
     }
@@ -227,7 +219,7 @@ impl CatalogStore {
     pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), String> {
         let mut files = self.files.lock();
         let current = self.current();
-        let history = HistoryFile::open(storage, &current.indexes).map_err(|error| error.to_string())?;
+        let history = HistoryWriter::open(storage, &current.indexes).map_err(|error| error.to_string())?;
         let catalog = CatalogFile::create(storage, &current).map_err(|error| CatalogError::Write(error).to_string())?;
         *files = Some(Files { catalog, history });
         Ok(())

@@ -12,16 +12,15 @@
 //! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
 //! transaction without records skips this step.
 //!
-//! Step 2 first appends to the [`history`]. The space for this and for the records is reserved, and the renames need
+//! Step 2 first appends to the [history](super::history). The space for this and for the records is reserved, and the renames need
 //! none. An error in step 2 or 3 makes the log fail, because the memory already has the changes.
 
 use std::io;
 use std::sync::Arc;
 
-use cairn_search::Undo;
-
 use super::file::{self, FILE_NAME, PENDING_FILE_NAME, Stage};
-use super::{Catalog, CatalogStore, Files, history};
+use super::history::Entry;
+use super::{Catalog, CatalogStore, Files};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::propagation::effect::EffectSink;
@@ -70,10 +69,13 @@ impl CatalogStore {
         let mut files = self.files.lock();
         let outcome = match &mut *files {
             Some(Files { catalog: file, history }) if file.stage() == Stage::Written => {
-                let undos = Undo::between(&self.committed().indexes, &self.current().indexes);
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
-                if let Err(error) = history.append(&undos, first_record.map_or_else(clock::unix_ms, |it| it.time_ms)) {
-                    log.fail(&format!("writing {}: {error}", history::FILE_NAME));
+                let time_ms = first_record.map_or_else(clock::unix_ms, |first| first.time_ms);
+                let (old, new) = (self.committed(), self.current());
+                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, first_record.is_some())
+                    && let Err(error) = history.append(&entry)
+                {
+                    log.fail(&format!("writing the history of indexes: {error}"));
                 }
                 let outcome = store_with_records(&*file.storage, log, first_record, append);
                 file.end(outcome);
@@ -168,7 +170,7 @@ mod tests {
     use crate::log::simulated_disk::SimulatedDisk;
     use crate::log::transaction::{SlotChange, TransactionBuffer};
 
-    const STORED_NAMES: [&str; 2] = [FILE_NAME, history::FILE_NAME];
+    const STORED_NAMES: [&str; 2] = [FILE_NAME, "index-history-0000000000000001"];
 
     struct UnusedLog;
 

@@ -171,14 +171,12 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
-    read_log: impl FnOnce(&mut dyn Pacer) -> io::Result<LogHistory>,
+    log: &LogHistory,
     moment_ms: u64,
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
-    // Get the catalog first. Then the check also notices an earlier trim of its history.
-    let catalog = engine.catalog.for_moment(moment_ms)?;
-    let (log, config) = (&read_log(pacer)?, engine.config.load());
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
+    let (config, catalog) = (engine.config.load(), engine.catalog.for_moment(moment_ms)?);
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
@@ -219,7 +217,7 @@ pub(in crate::persistence) fn run_earlier_full_sync(
     read_log: impl FnOnce(&mut dyn Pacer) -> io::Result<LogHistory>,
     pacer: &mut dyn Pacer,
 ) {
-    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, read_log, moment_ms, pacer));
+    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, &read_log(pacer)?, moment_ms, pacer));
 }
 
 /// Calls `write`, logs its result, and ends the full sync.

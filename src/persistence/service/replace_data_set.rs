@@ -194,7 +194,7 @@ mod tests {
         assert!(earliest_ms >= started_ms);
         let into = directory.join("restored");
         assert!(restore::restore(&log, earliest_ms - 1, &into, &mut |_| ()).unwrap_err().contains("too early"));
-        assert_eq!(restore::restore(&log, earliest_ms, &into, &mut |_| ()).unwrap().0.records, 3);
+        assert_eq!(restore::restore(&log, earliest_ms, &into, &mut |_| ()).unwrap().records, 3);
         let restored = OfflineLog::open(&into, RecoveryMode::Check).unwrap();
         assert_eq!(restore::earliest_in(&restored.version).unwrap().0, earliest_ms);
         drop(restored);

@@ -97,7 +97,7 @@ fn run_seed(seed: u64, directory: &Path) {
                 SimulatedServer::recover(&image.after_kill(), &image_directory, &history, rng).expect("a start");
             let catalog = &server.engine.catalog;
             assert_eq!(catalog.for_moment(moment_ms).expect("a history").indexes.encode(), old_indexes);
-            assert_eq!(catalog.history_gap_ms(), 0);
+            assert_eq!(catalog.history_from_ms(), 0);
             state_of(&server)
         };
         let (is_refused, mut images) = run_with_crashes(&server, &disk, &mut rng);

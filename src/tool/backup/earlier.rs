@@ -166,6 +166,6 @@ impl Request<'_> {
 
     fn has_index_gap(&self, address: &str) -> Result<bool, ToolError> {
         let info = Client::connect(address, self.downloader.credentials)?.text(&["INFO", "persistence"])?;
-        Ok(Client::field(&info, "log_index_history_gap_ms").parse().is_ok_and(|gap_ms: u64| gap_ms > self.moment_ms))
+        Ok(Client::field(&info, "log_index_history_from_ms").parse().is_ok_and(|from_ms: u64| from_ms > self.moment_ms))
     }
 }

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use cairn_search::Item;
+
 use super::pipeline::{Pipeline, run_with_retries};
 use super::source::Source;
 use super::target::Abilities;
@@ -178,7 +180,7 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
 
 /// Fails unless the server can create the indexes of the backup.
 fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: OldData) -> Result<(), ToolError> {
-    let Some(name) = source.indexes.keys().next() else { return Ok(()) };
+    let Some(name) = source.indexes.items().next().map(Item::name) else { return Ok(()) };
     let existing = client.run(&["FT._LIST"]);
     let is_kept_out =
         Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
@@ -291,7 +293,7 @@ impl Primary {
     }
 
     fn create_indexes(&mut self, source: &Source) -> Result<(), ToolError> {
-        for item in source.indexes.values() {
+        for item in source.indexes.items() {
             run_with_retries(&mut self.client, &[b"SELECT", b"0"])?;
             item.commands("FT.CREATE").iter().try_for_each(|command| run_with_retries(&mut self.client, command))?;
         }

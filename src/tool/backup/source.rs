@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use cairn_search::{Definitions, Item, ItemName};
+use cairn_search::Definitions;
 use cairn_series::{Rule, Series};
 use serde_json::Value;
 
@@ -56,8 +56,8 @@ pub(super) struct Source {
     pub newer_keys: BTreeMap<Feature, BTreeMap<SlotId, Vec<u8>>>,
     /// The code of each function library, by its name.
     pub libraries: BTreeMap<String, Vec<u8>>,
-    /// The indexes by their names. The first file wins.
-    pub indexes: BTreeMap<ItemName, Item>,
+    /// The highest version of each name wins, because a shard may have missed changes. Without versions, the first file wins.
+    pub indexes: Definitions,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
     rules_in_sources: CrossSlotRules,
@@ -84,6 +84,7 @@ impl Source {
     fn check(&mut self, file: &SourceFile) -> Result<(), ToolError> {
         let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
         let (keys_before, foreign_before, mut unused_count) = (self.key_count, self.foreign_key_count, 0);
+        let mut indexes = Definitions::default();
         let left_out_count = read_events(&mut input, file, |db, event| match event {
             RdbEvent::Key(saved) if self.has_key(saved.key) => {
                 let slot = SlotId::of_key(saved.key);
@@ -110,15 +111,13 @@ impl Source {
                 Ok(())
             }
             RdbEvent::CatalogItem(_) if !self.patterns.is_empty() => Ok(()),
-            RdbEvent::CatalogItem(entry) if let Some(item) = Item::decode(entry) => {
-                self.indexes.entry(item.name()).or_insert(item);
-                Ok(())
+            RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => {
+                indexes.load(entry).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
             }
-            // A restore gives the indexes new versions.
-            RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => Ok(()),
             RdbEvent::CatalogItem(code) => self.add_library(code),
             _ => Ok(()),
         })?;
+        self.indexes.merge(&indexes);
         self.unfinished_key_count += left_out_count;
         let Some(part) = &file.part else { return Ok(()) };
         io::copy(&mut input, &mut io::sink()).map_err(|error| error.to_string())?;

@@ -92,7 +92,7 @@ impl Item {
         }
     }
 
-    pub fn is_temporary(&self) -> bool {
+    pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Item::Index(index) if index.definition.is_temporary())
     }
 

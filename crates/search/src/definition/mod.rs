@@ -17,7 +17,7 @@ pub use self::item::{Dictionary, Item, ItemName, NamedDefinition};
 pub use self::promise::Promise;
 pub use self::set::{Change, Definitions, Version};
 pub use self::synonyms::Synonyms;
-pub use self::undo::Undo;
+pub use self::undo::{Rollback, Undo};
 pub use self::vector::{Algorithm, VectorOptions};
 use crate::expression::Expression;
 use crate::shape::Coordinates;

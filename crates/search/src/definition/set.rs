@@ -155,6 +155,10 @@ impl Definitions {
         Definitions::of_changes(changes, self.highest_version().next(unix_ms, random))
     }
 
+    pub(super) fn of_states(states: impl Iterator<Item = (ItemName, Version, Option<Item>)>) -> Definitions {
+        Definitions::of(states.map(|(name, version, item)| (name, Entry::new(version, item))).collect())
+    }
+
     fn of(entries: BTreeMap<ItemName, Entry>) -> Definitions {
         let mut definitions = Definitions { entries, versions_item: None };
         definitions.after_new_versions();
@@ -234,6 +238,12 @@ impl Definitions {
     pub fn stored_forms(&self) -> impl Iterator<Item = &[u8]> {
         let items = self.entries.values().filter_map(|entry| Some(&entry.stored.as_ref()?.bytes[..]));
         items.chain(self.versions_item.as_deref())
+    }
+
+    /// Returns a hash of the stored forms of the items. Leaves out the versions and the temporary indexes.
+    pub fn content_digest(&self) -> u64 {
+        let stored = self.entries.values().filter_map(|entry| entry.stored.as_ref());
+        stored.filter(|it| !it.item.is_temporary()).fold(0, |digest, it| xxh3_64_with_seed(&it.bytes, digest))
     }
 
     /// Returns true if the bytes begin like one of the [`Definitions::stored_forms`].

@@ -1,123 +1,113 @@
-//! Reverses changes of definitions, for a restore to an earlier time. Temporary indexes count as missing.
+//! Reverses changes of definitions, for a restore to an earlier time. Temporary indexes count as unknown names, because
+//! they would delete restored keys.
 //!
 //! ```text
-//! put     the stored form of the item
-//! remove  "#!remove 1\n"; the name
-//! edit    "#!edit 1\n"; the name; a list with the added parts; a list with the removed parts
-//! name    0 for an index or 1 for a dictionary; its bytes
-//! part    0 and an alias, or 1 and a group and a synonym, or 2 and a word of a dictionary. See `wire.rs`
+//! undo    the name: 0 for an index or 1 for a dictionary, and its bytes; its old version; an action. See `wire.rs`
+//! action  0 to remove the item, or 1 and the stored form of the old item,
+//!         or 2, a list with the added parts, and a list with the removed parts
+//! part    0 and an alias, or 1 and a group and a synonym, or 2 and a word of a dictionary,
+//!         or 3 and a list with `Definition::arguments`
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Definitions, Item, ItemName, Version};
+use super::{Definition, Definitions, Item, ItemName, Version};
 use crate::wire::{Decoder, Encoder};
 
-const REMOVE_START: &[u8] = b"#!remove 1\n";
-const EDIT_START: &[u8] = b"#!edit 1\n";
-
 /// Reverses the change of one name. It has no effect if this change did not happen.
-#[derive(Debug, PartialEq)]
-pub struct Undo(Action);
+#[derive(Debug)]
+pub struct Undo {
+    name: ItemName,
+    version: Version,
+    action: Action,
+}
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 enum Action {
+    Remove,
     Put(Item),
-    Remove(ItemName),
     /// Has only the difference, because a dictionary or the synonyms of an index can be large.
     Edit {
-        name: ItemName,
         added: Vec<Part>,
         removed: Vec<Part>,
     },
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 enum Part {
     Alias(Vec<u8>),
     Synonym { group: Vec<u8>, word: Vec<u8> },
     Word(Vec<u8>),
+    Definition(Arc<Definition>),
+}
+
+/// Returns the version and the item of a name. An unknown name has the default version.
+fn state_of<'a>(definitions: &'a Definitions, name: &ItemName) -> (Version, Option<&'a Item>) {
+    match definitions.item(name) {
+        Some(item) if item.is_temporary() => (Version::default(), None),
+        item => (definitions.version(name).unwrap_or_default(), item),
+    }
 }
 
 impl Undo {
     /// Returns one undo for each name that differs.
     pub fn between(old: &Definitions, new: &Definitions) -> Vec<Undo> {
-        let new_names = new.changes().filter(|(name, _)| old.version(name).is_none());
-        let action = |(name, _): (&ItemName, _)| {
-            Action::between(name, non_temporary_item(old, name), non_temporary_item(new, name))
+        let undo_of = |(name, _): (&ItemName, _)| {
+            let ((version, old), (new_version, new)) = (state_of(old, name), state_of(new, name));
+            let action = match (old, new) {
+                (None, None) if version == new_version => return None,
+                (None, _) => Action::Remove,
+                (Some(old), None) => Action::Put(old.clone()),
+                // Clones of the definitions share their unchanged items.
+                (Some(old), Some(new)) if version == new_version && (std::ptr::eq(old, new) || old == new) => {
+                    return None;
+                }
+                (Some(old), Some(new)) => {
+                    Action::Edit { added: Part::only_in(new, old), removed: Part::only_in(old, new) }
+                }
+            };
+            Some(Undo { name: name.clone(), version, action })
         };
-        old.changes().chain(new_names).filter_map(action).map(Undo).collect()
+        let new_names = new.changes().filter(|(name, _)| old.version(name).is_none());
+        old.changes().chain(new_names).filter_map(undo_of).collect()
     }
 
-    fn apply(self, items: &mut BTreeMap<ItemName, Item>) {
-        match self.0 {
-            Action::Put(item) => _ = items.insert(item.name(), item),
-            Action::Remove(name) => _ = items.remove(&name),
-            Action::Edit { name, added, removed } => {
-                let Some(item) = items.get_mut(&name) else { return };
-                added.into_iter().for_each(|part| part.remove_from(item));
-                removed.into_iter().for_each(|part| part.add_to(item));
-            }
-        }
+    pub fn name(&self) -> &ItemName {
+        &self.name
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        let start = match &self.0 {
-            Action::Put(item) => return item.encode(),
-            Action::Remove(name) => {
-                name.encode(&mut encoder);
-                REMOVE_START
+        self.name.encode(&mut encoder);
+        self.version.encode(&mut encoder);
+        match &self.action {
+            Action::Remove => encoder.number(0),
+            Action::Put(item) => {
+                encoder.number(1);
+                encoder.bytes(&item.encode());
             }
-            Action::Edit { name, added, removed } => {
-                name.encode(&mut encoder);
+            Action::Edit { added, removed } => {
+                encoder.number(2);
                 encoder.list(added, |encoder, part| part.encode(encoder));
                 encoder.list(removed, |encoder, part| part.encode(encoder));
-                EDIT_START
             }
-        };
-        [start, &encoder.finish()].concat()
+        }
+        encoder.finish()
     }
 
     /// Returns `None` if the bytes are damaged, or if they have an option that this version lacks.
     pub fn decode(bytes: &[u8]) -> Option<Undo> {
-        let action = if let Some(rest) = bytes.strip_prefix(REMOVE_START) {
-            Decoder::read_all(rest, ItemName::decode).map(Action::Remove)
-        } else if let Some(rest) = bytes.strip_prefix(EDIT_START) {
-            Decoder::read_all(rest, |decoder| {
-                let name = ItemName::decode(decoder)?;
-                Some(Action::Edit { name, added: decoder.list(Part::decode)?, removed: decoder.list(Part::decode)? })
-            })
-        } else {
-            Item::decode(bytes).map(Action::Put)
-        };
-        action.map(Undo)
-    }
-}
-
-fn non_temporary_item<'a>(definitions: &'a Definitions, name: &ItemName) -> Option<&'a Item> {
-    definitions.item(name).filter(|item| !item.is_temporary())
-}
-
-impl Action {
-    fn between(name: &ItemName, old: Option<&Item>, new: Option<&Item>) -> Option<Action> {
-        match (old, new) {
-            (None, None) => None,
-            (None, Some(_)) => Some(Action::Remove(name.clone())),
-            (Some(old), None) => Some(Action::Put(old.clone())),
-            // Clones of the definitions share their unchanged items.
-            (Some(old), Some(new)) if std::ptr::eq(old, new) => None,
-            (Some(old @ Item::Index(index)), Some(Item::Index(new)))
-                if index.definition.arguments != new.definition.arguments =>
-            {
-                Some(Action::Put(old.clone()))
-            }
-            (Some(old), Some(new)) => {
-                let (added, removed) = (Part::only_in(new, old), Part::only_in(old, new));
-                (added.len() + removed.len() > 0).then(|| Action::Edit { name: name.clone(), added, removed })
-            }
-        }
+        Decoder::read_all(bytes, |decoder| {
+            let (name, version) = (ItemName::decode(decoder)?, Version::decode(decoder)?);
+            let action = match decoder.number()? {
+                0 => Action::Remove,
+                1 => Action::Put(Item::decode(decoder.bytes()?).filter(|item| item.name() == name)?),
+                2 => Action::Edit { added: decoder.list(Part::decode)?, removed: decoder.list(Part::decode)? },
+                _ => return None,
+            };
+            Some(Undo { name, version, action })
+        })
     }
 }
 
@@ -127,9 +117,10 @@ impl Part {
         match (item, other) {
             (Item::Index(index), Item::Index(other)) => {
                 let aliases = index.aliases.difference(&other.aliases).cloned().map(Part::Alias);
-                let synonyms = index.synonyms.difference(&other.synonyms);
                 let synonym = |(group, word): (&[u8], &[u8])| Part::Synonym { group: group.into(), word: word.into() };
-                aliases.chain(synonyms.map(synonym)).collect()
+                let synonyms = index.synonyms.difference(&other.synonyms).map(synonym);
+                let definition = Some(&index.definition).filter(|it| it.arguments != other.definition.arguments);
+                aliases.chain(synonyms).chain(definition.cloned().map(Part::Definition)).collect()
             }
             (Item::Dictionary(dictionary), Item::Dictionary(other)) => {
                 dictionary.words.difference(&other.words).cloned().map(Part::Word).collect()
@@ -142,13 +133,15 @@ impl Part {
         match (self, item) {
             (Part::Alias(alias), Item::Index(index)) => _ = index.aliases.insert(alias),
             (Part::Synonym { group, word }, Item::Index(index)) => {
-                Arc::make_mut(&mut index.synonyms).add(&group, &word)
+                Arc::make_mut(&mut index.synonyms).add(&group, &word);
             }
             (Part::Word(word), Item::Dictionary(dictionary)) => _ = dictionary.words.insert(word),
+            (Part::Definition(definition), Item::Index(index)) => index.definition = definition,
             _ => {}
         }
     }
 
+    /// A definition stays until [`Part::add_to`] replaces it.
     fn remove_from(self, item: &mut Item) {
         match (self, item) {
             (Part::Alias(alias), Item::Index(index)) => _ = index.aliases.remove(&alias),
@@ -165,55 +158,58 @@ impl Part {
             Part::Alias(alias) => (0, &[alias]),
             Part::Synonym { group, word } => (1, &[group, word]),
             Part::Word(word) => (2, &[word]),
+            Part::Definition(definition) => {
+                encoder.number(3);
+                return encoder.list(&definition.arguments, |encoder, argument| encoder.bytes(argument));
+            }
         };
         encoder.number(kind);
         texts.iter().for_each(|text| encoder.bytes(text));
     }
 
     fn decode(decoder: &mut Decoder<'_>) -> Option<Part> {
-        match (decoder.number()?, decoder.bytes()?.to_vec()) {
-            (0, alias) => Some(Part::Alias(alias)),
-            (1, group) => Some(Part::Synonym { group, word: decoder.bytes()?.to_vec() }),
-            (2, word) => Some(Part::Word(word)),
-            _ => None,
-        }
+        let text = |decoder: &mut Decoder<'_>| decoder.bytes().map(<[u8]>::to_vec);
+        Some(match decoder.number()? {
+            0 => Part::Alias(text(decoder)?),
+            1 => Part::Synonym { group: text(decoder)?, word: text(decoder)? },
+            2 => Part::Word(text(decoder)?),
+            3 => Part::Definition(Definition::parse_stored(&decoder.list::<_, Vec<_>>(text)?).ok()?.into()),
+            _ => return None,
+        })
     }
 }
 
-impl Definitions {
-    /// Reverses `undos`, which are sorted from oldest to newest. Removes the temporary indexes, because they would delete
-    /// restored keys. The last two arguments are for [`Definitions::with_new_versions`].
-    ///
-    /// In a cluster, the reversed changes get a new version, so they spread to the other shards. But a name that was
-    /// created later is removed without a version. Another shard may have had it earlier, and can send it again.
-    pub fn undo(&mut self, undos: Vec<Undo>, unix_ms: u64, random: u64) {
-        let items = self.items().filter(|item| !item.is_temporary());
-        let mut earlier: BTreeMap<ItemName, Item> = items.map(|item| (item.name(), item.clone())).collect();
-        undos.into_iter().rev().for_each(|undo| undo.apply(&mut earlier));
+/// Definitions whose changes are being reversed, from the newest to the oldest.
+pub struct Rollback(BTreeMap<ItemName, (Version, Option<Item>)>);
+
+impl Rollback {
+    pub fn new(current: &Definitions) -> Rollback {
+        let state = |(name, _): (&ItemName, _)| {
+            let (version, item) = state_of(current, name);
+            (name.clone(), (version, item.cloned()))
+        };
+        Rollback(current.changes().map(state).collect())
+    }
+
+    pub fn apply(&mut self, undo: Undo) {
+        let (version, item) = self.0.entry(undo.name).or_default();
+        *version = undo.version;
+        match (undo.action, item) {
+            (Action::Remove, item) => *item = None,
+            (Action::Put(old), item) => *item = Some(old),
+            (Action::Edit { added, removed }, Some(item)) => {
+                added.into_iter().for_each(|part| part.remove_from(item));
+                removed.into_iter().for_each(|part| part.add_to(item));
+            }
+            // A later undo is missing.
+            (Action::Edit { .. }, None) => {}
+        }
+    }
+
+    pub fn finish(self) -> Definitions {
         // A dictionary can only be empty if undos are missing.
-        earlier.retain(|_, item| !matches!(item, Item::Dictionary(dictionary) if dictionary.words.is_empty()));
-
-        // If a later index shares a name or an alias with a restored index, remove it on all shards.
-        let taken: BTreeSet<&[u8]> = earlier.values().flat_map(index_names).collect();
-        let must_go = |item: &&Item| item.is_temporary() || index_names(item).any(|name| taken.contains(name));
-        let later = self.items().filter(|item| !earlier.contains_key(&item.name()));
-        let (removed, unversioned): (Vec<&Item>, Vec<&Item>) = later.partition(must_go);
-        let removals = |items: Vec<&Item>| items.iter().map(|item| (item.name(), None)).collect::<Vec<Change>>();
-        let (mut changes, unversioned) = (removals(removed), removals(unversioned));
-        earlier.retain(|name, item| self.item(name) != Some(item));
-        changes.extend(earlier.into_iter().map(|(name, item)| (name, Some(item))));
-
-        if self.highest_version() == Version::default() {
-            self.apply(changes);
-        } else {
-            self.merge(&self.with_new_versions(changes, unix_ms, random));
-        }
-        self.apply(unversioned);
+        let is_empty = |item: &Item| matches!(item, Item::Dictionary(dictionary) if dictionary.words.is_empty());
+        let states = self.0.into_iter().map(|(name, (version, item))| (name, version, item.filter(|it| !is_empty(it))));
+        Definitions::of_states(states.filter(|(_, version, item)| item.is_some() || *version != Version::default()))
     }
-}
-
-/// Iterates over the name and the aliases of an index.
-fn index_names(item: &Item) -> impl Iterator<Item = &[u8]> {
-    let index = if let Item::Index(index) = item { Some(index) } else { None };
-    index.into_iter().flat_map(|index| [&index.name].into_iter().chain(&index.aliases)).map(Vec::as_slice)
 }

@@ -1,0 +1,78 @@
+//! The stored form of a file of the history.
+//!
+//! ```text
+//! file   one payload as for FUNCTION DUMP for each entry, with the oldest first
+//! entry  a head; each `Undo`
+//! head   "#!change 1\n"; the Unix time in milliseconds, the digests before and after the change, and 1 if the change
+//!        was committed together with keys, or else 0. Each number has 8 bytes, little-endian
+//! ```
+
+use cairn_search::{Decoder, Definitions, Encoder, Undo};
+
+use crate::engine::catalog::payload_file::{UNFINISHED, payloads};
+use crate::rdb::libraries;
+
+const HEAD_START: &[u8] = b"#!change 1\n";
+
+/// The change of one command or transaction.
+pub struct Entry {
+    pub(super) time_ms: u64,
+    /// [`Definitions::content_digest`] before and after the change.
+    pub(super) digests: [u64; 2],
+    pub(super) has_keys: bool,
+    /// The stored form of each [`Undo`].
+    pub(super) undos: Vec<Vec<u8>>,
+}
+
+impl Entry {
+    /// Returns `None` if there is nothing to undo.
+    pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, has_keys: bool) -> Option<Entry> {
+        let undos: Vec<Vec<u8>> = Undo::between(old, new).iter().map(Undo::encode).collect();
+        (!undos.is_empty()).then(|| Entry {
+            time_ms,
+            digests: [old, new].map(Definitions::content_digest),
+            has_keys,
+            undos,
+        })
+    }
+
+    /// Returns a *mark*: an entry without undos. It shows which definitions existed at this time.
+    pub(super) fn mark(time_ms: u64, digests: [u64; 2]) -> Entry {
+        Entry { time_ms, digests, has_keys: false, undos: Vec::new() }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut encoder = Encoder::default();
+        for number in [self.time_ms, self.digests[0], self.digests[1], self.has_keys.into()] {
+            encoder.number(number);
+        }
+        let head = [HEAD_START, &encoder.finish()].concat();
+        libraries::encode([&head].into_iter().chain(&self.undos).map(Vec::as_slice), false)
+    }
+
+    fn decode(mut items: Vec<Vec<u8>>) -> Option<Entry> {
+        let read = |head: &mut Decoder<'_>| Some([head.number()?, head.number()?, head.number()?, head.number()?]);
+        let [time_ms, before, after, has_keys] = Decoder::read_all(items.first()?.strip_prefix(HEAD_START)?, read)?;
+        Some(Entry { time_ms, digests: [before, after], has_keys: has_keys != 0, undos: items.split_off(1) })
+    }
+}
+
+pub(super) struct FileContent {
+    /// The entries before the first damage.
+    pub entries: Vec<Entry>,
+    /// The offset after the last of these entries.
+    pub end: u64,
+    pub is_damaged: bool,
+}
+
+impl FileContent {
+    pub fn decode(bytes: &[u8]) -> FileContent {
+        let (mut entries, mut end) = (Vec::new(), 0);
+        for (items, payload_end) in payloads(bytes).map_while(Result::ok) {
+            let Some(entry) = Entry::decode(items) else { break };
+            entries.push(entry);
+            end = payload_end;
+        }
+        FileContent { entries, end: end as u64, is_damaged: bytes.get(end).is_some_and(|first| *first != UNFINISHED) }
+    }
+}

@@ -1,0 +1,162 @@
+//! The changes of indexes and dictionaries. A restore to an earlier time reverses the later ones.
+//!
+//! The history is a row of numbered files with [entries](entry). So a reader needs memory for only one file, and a trim
+//! only removes files.
+//!
+//! The server appends an entry before it changes the catalog. So after a crash or an error, an entry may describe a change
+//! that never happened. Such an entry has no effect.
+//!
+//! Each entry has digests of the definitions before and after it. If they do not fit the previous entry, there is a *gap*:
+//! files were trimmed, lost or damaged. A restore to a time before the last gap can have later definitions.
+
+mod entry;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use cairn_search::{Definitions, ItemName, Rollback, Undo};
+
+pub(super) use self::entry::Entry;
+use self::entry::FileContent;
+pub(super) use self::writer::HistoryWriter;
+use super::payload_file::{read_all, write_and_rename};
+use crate::log::storage::Storage;
+
+pub(super) const NAME_START: &str = "index-history-";
+
+#[derive(Clone, Copy, Debug)]
+struct FileInfo {
+    number: u64,
+    /// The offset after the last valid entry.
+    end: u64,
+    /// The highest time of its entries.
+    last_ms: u64,
+}
+
+impl FileInfo {
+    fn name(&self) -> String {
+        format!("{NAME_START}{:016x}", self.number)
+    }
+
+    fn read(&self, storage: &dyn Storage) -> io::Result<FileContent> {
+        let name = self.name();
+        match storage.open(&name).and_then(|file| read_all(&*file)) {
+            Ok(bytes) => Ok(FileContent::decode(&bytes[..bytes.len().min(self.end as usize)])),
+            Err(error) => Err(io::Error::new(error.kind(), format!("{name}: {error}"))),
+        }
+    }
+}
+
+/// What is known about the files of a directory.
+#[derive(Clone, Debug)]
+pub struct History {
+    files: Vec<FileInfo>,
+    /// The digests of the last entry. The next entry must begin with one of them. `None` after damage.
+    last_digests: Option<[u64; 2]>,
+    /// The Unix time of the first entry after the last gap, or 0.
+    gap_ms: u64,
+    pub damaged_names: Vec<String>,
+}
+
+/// The definitions of an earlier time.
+pub struct Earlier {
+    pub definitions: Definitions,
+    /// The names that were changed later together with keys, as by a flush.
+    pub flushed: BTreeSet<ItemName>,
+}
+
+impl History {
+    /// Reads and checks all files.
+    pub fn read(storage: &dyn Storage) -> io::Result<History> {
+        let number_of = |name: &String| {
+            let digits = name.strip_prefix(NAME_START).filter(|digits| digits.len() == 16)?;
+            u64::from_str_radix(digits, 16).ok()
+        };
+        let last_digests = Some([Definitions::default().content_digest(); 2]);
+        let mut history = History { files: Vec::new(), last_digests, gap_ms: 0, damaged_names: Vec::new() };
+        for number in storage.file_names()?.iter().filter_map(number_of).collect::<BTreeSet<u64>>() {
+            let file = FileInfo { number, end: u64::MAX, last_ms: 0 };
+            let content = file.read(storage)?;
+            history.add_file(FileInfo { end: content.end, ..file });
+            content.entries.iter().for_each(|entry| history.add_entry(entry));
+            if content.is_damaged {
+                history.last_digests = None;
+                history.damaged_names.push(file.name());
+            }
+        }
+        Ok(history)
+    }
+
+    fn next_number(&self) -> u64 {
+        self.files.last().map_or(1, |last| last.number + 1)
+    }
+
+    fn add_file(&mut self, file: FileInfo) {
+        // The digests do not show missing files whose changes cancel each other out.
+        if file.number != self.next_number() {
+            self.last_digests = None;
+        }
+        self.files.push(file);
+    }
+
+    /// Records an entry of the last file.
+    fn add_entry(&mut self, entry: &Entry) {
+        if !self.leads_to(entry.digests[0]) {
+            self.gap_ms = self.gap_ms.max(entry.time_ms);
+        }
+        self.last_digests = Some(entry.digests);
+        let file = self.files.last_mut().expect("an entry has a file");
+        file.last_ms = file.last_ms.max(entry.time_ms);
+    }
+
+    fn leads_to(&self, digest: u64) -> bool {
+        self.last_digests.is_some_and(|digests| digests.contains(&digest))
+    }
+
+    /// Returns true if the history has all changes from the Unix time `moment_ms` to the `current` definitions.
+    pub fn covers(&self, moment_ms: u64, current: &Definitions) -> bool {
+        moment_ms >= self.gap_ms && self.leads_to(current.content_digest())
+    }
+
+    /// Splits the files before the first one that has a later entry.
+    fn split_at(&self, moment_ms: u64) -> (&[FileInfo], &[FileInfo]) {
+        self.files.split_at(self.files.iter().take_while(|file| file.last_ms <= moment_ms).count())
+    }
+
+    /// Reverses the first entry after the Unix time `moment_ms`, and all entries that follow it.
+    pub fn undo_after(&self, storage: &dyn Storage, moment_ms: u64, current: &Definitions) -> io::Result<Earlier> {
+        let (mut rollback, mut flushed) = (Rollback::new(current), BTreeSet::new());
+        for (index, file) in self.split_at(moment_ms).1.iter().enumerate().rev() {
+            let entries = file.read(storage)?.entries;
+            let kept_count = if index == 0 { count_until(&entries, moment_ms) } else { 0 };
+            for entry in entries[kept_count..].iter().rev() {
+                for stored in &entry.undos {
+                    let unknown = || io::Error::other(format!("{}: an entry needs a newer Cairn", file.name()));
+                    let undo = Undo::decode(stored).ok_or_else(unknown)?;
+                    flushed.extend(entry.has_keys.then(|| undo.name().clone()));
+                    rollback.apply(undo);
+                }
+            }
+        }
+        Ok(Earlier { definitions: rollback.finish(), flushed })
+    }
+
+    /// Copies the entries that [`History::undo_after`] does not reverse. Does not sync the directory `into`.
+    pub fn copy_until(&self, storage: &dyn Storage, moment_ms: u64, into: &dyn Storage) -> io::Result<()> {
+        let (earlier, later) = self.split_at(moment_ms);
+        for file in earlier.iter().chain(later.first()) {
+            let entries = file.read(storage)?.entries;
+            let bytes: Vec<u8> = entries[..count_until(&entries, moment_ms)].iter().flat_map(Entry::encode).collect();
+            write_and_rename(into, &file.name(), &bytes)?;
+        }
+        Ok(())
+    }
+}
+
+/// Counts the entries before the first one with a later time. A restore cuts the records of a slot in the same way.
+fn count_until(entries: &[Entry], moment_ms: u64) -> usize {
+    entries.iter().take_while(|entry| entry.time_ms <= moment_ms).count()
+}

@@ -1,0 +1,120 @@
+//! Appends to the history of a running server, and trims it.
+
+use std::io;
+use std::sync::Arc;
+
+use cairn_search::Definitions;
+
+use super::{Entry, FileInfo, History};
+use crate::base::clock;
+use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
+use crate::log::storage::{Storage, StorageFile};
+
+/// A file of at least this size gets no more entries.
+const FULL_BYTES: u64 = 1 << 20;
+
+pub struct HistoryWriter {
+    pub storage: Arc<dyn Storage>,
+    pub history: History,
+    /// The last file. `None` if the next entry needs a new file.
+    file: Option<Arc<dyn StorageFile>>,
+    /// The time of the start, if it has found a gap that no entry follows yet.
+    open_gap_ms: u64,
+}
+
+impl HistoryWriter {
+    /// `current` has the definitions of the same directory.
+    pub fn open(storage: &Arc<dyn Storage>, current: &Definitions) -> io::Result<HistoryWriter> {
+        let history = History::read(&**storage)?;
+        for name in &history.damaged_names {
+            tracing::warn!("{name} is damaged. A restore to a time before the damage can have later indexes.");
+        }
+        let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
+        let file = last.map(|last| storage.open(&last.name())).transpose()?;
+        let mut writer = HistoryWriter { storage: storage.clone(), history, file, open_gap_ms: 0 };
+        let digest = current.content_digest();
+        if !writer.history.leads_to(digest) {
+            writer.open_gap_ms = clock::unix_ms();
+            // On a full disk, the server must still start. Then the gap ends at the next change.
+            let _ = writer.append(&Entry::mark(writer.open_gap_ms, [digest; 2]));
+        }
+        Ok(writer)
+    }
+
+    /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
+    pub fn complete_from_ms(&self) -> u64 {
+        self.history.gap_ms.max(self.open_gap_ms)
+    }
+
+    /// Begins a file with a mark that repeats the time and the digests of the last entry. So after a trim of the earlier
+    /// files, the history still covers the time since this entry.
+    fn begin_file(&mut self) -> io::Result<Arc<dyn StorageFile>> {
+        let last = self.history.files.last().zip(self.history.last_digests);
+        let mark = last.map(|(file, digests)| Entry::mark(file.last_ms, digests));
+        let bytes = mark.as_ref().map_or_else(Vec::new, Entry::encode);
+        let info = FileInfo { number: self.history.next_number(), end: bytes.len() as u64, last_ms: 0 };
+        let file = write_and_rename(&*self.storage, &info.name(), &bytes)?;
+        self.storage.sync_directory()?;
+        self.history.add_file(info);
+        mark.inspect(|mark| self.history.add_entry(mark));
+        Ok(self.file.insert(file).clone())
+    }
+
+    /// Returns the file and the offset for the next entry.
+    fn place(&mut self) -> io::Result<(Arc<dyn StorageFile>, u64)> {
+        let file = self.file.clone().map_or_else(|| self.begin_file(), Ok)?;
+        Ok((file, self.history.files.last().expect("there is a file").end))
+    }
+
+    /// Takes the disk space for the next [`HistoryWriter::append`] of such an entry.
+    pub fn reserve(&mut self, entry: &Entry) -> io::Result<()> {
+        let (file, end) = self.place()?;
+        let old_length = file.len()?;
+        file.write_at(&vec![UNFINISHED; entry.encode().len() + 1], end).inspect_err(|_| _ = file.set_len(old_length))
+    }
+
+    /// Adds an entry, and waits until it is on the disk.
+    pub fn append(&mut self, entry: &Entry) -> io::Result<()> {
+        let ((file, start), mut payload) = (self.place()?, entry.encode());
+        let end = start + payload.len() as u64;
+        // A reader stops at this byte. The rest of an unfinished entry can follow it.
+        payload.push(UNFINISHED);
+        append_payload(&*file, payload, start)?;
+        self.history.files.last_mut().expect("there is a file").end = end;
+        self.history.add_entry(entry);
+        if end >= FULL_BYTES {
+            self.file = None;
+        }
+        Ok(())
+    }
+
+    /// Returns the files that have only entries before the Unix time `keep_from_ms`. Leaves out the last file.
+    fn old_files(&self, keep_from_ms: u64) -> &[FileInfo] {
+        let closed = self.history.files.split_last().map_or(&[][..], |(_, closed)| closed);
+        &closed[..closed.iter().take_while(|file| file.last_ms < keep_from_ms).count()]
+    }
+
+    /// Returns the size of the [old files](HistoryWriter::old_files).
+    pub fn old_bytes(&self, keep_from_ms: u64) -> u64 {
+        self.old_files(keep_from_ms).iter().map(|file| file.end).sum()
+    }
+
+    /// Removes the full files that have only entries before the Unix time `keep_from_ms`.
+    pub fn trim(&mut self, keep_from_ms: u64) -> io::Result<()> {
+        self.remove_old_files(keep_from_ms)?;
+        // The last file can only go after a new one has begun, which needs disk space.
+        if self.file.is_none() && !self.history.files.is_empty() {
+            self.begin_file()?;
+        }
+        self.remove_old_files(keep_from_ms)
+    }
+
+    fn remove_old_files(&mut self, keep_from_ms: u64) -> io::Result<()> {
+        let count = self.old_files(keep_from_ms).len();
+        // After an error, the other files stay until a trim after the next start.
+        self.history.files.drain(..count).try_for_each(|file| {
+            self.history.gap_ms = self.history.gap_ms.max(file.last_ms);
+            self.storage.remove(&file.name())
+        })
+    }
+}
