@@ -9,6 +9,7 @@ pub mod generic;
 mod hash;
 mod json;
 mod list;
+mod redis_copies;
 mod replication;
 pub mod script;
 pub mod search;

@@ -5,7 +5,9 @@
 """
 
 import re
+import shutil
 import sys
+from contextlib import suppress
 from functools import partial
 from itertools import cycle, product
 from math import isclose, isnan
@@ -89,6 +91,13 @@ def change_links(random, time):
     )
 
 
+def skip_extra_replies(client):
+    """Redis can reply twice to a write, for example if two rules have the same destination."""
+    reply = client.raw("PING")
+    while reply != b"+PONG\r\n":
+        reply = client.read()
+
+
 def compare_replica(primary, replica, random):
     """Deletes, renames and copies the keys of rules."""
     follow(replica, primary)
@@ -97,10 +106,7 @@ def compare_replica(primary, replica, random):
         lines = ["FLUSHALL", *(change_links(random, time) for time in range(0, 400, 10))]
         for line in lines:
             primary.client.raw(*line.split())
-        # Redis can reply twice to a TS.ADD if two rules have the same destination. Skip such replies.
-        reply = primary.client.raw("PING")
-        while reply != b"+PONG\r\n":
-            reply = primary.client.read()
+        skip_extra_replies(primary.client)
         assert primary.client("WAIT", 1, 10_000) == b"1", (lines, replica.log())
         for key in "abcde":
             expected, found = (it.client.raw("TS.RANGE", key, "-", "+") for it in (primary, replica))
@@ -278,15 +284,52 @@ def check_negative_timestamps(redis, cairn):
     assert [cairn.client.raw("TS.RANGE", key, "-", "+") for key in keys] == expected
 
 
+def odd_write(random, prefix):
+    """Returns a write that can leave Redis with other samples than Cairn."""
+    key, other = (f"{prefix}{random.choice('abc')}" for _ in range(2))
+    time, value = random.randrange(random.choice([9, 300])), random.choice([1, 2, 7, "nan"])
+    options = random.choice(["", "IGNORE 5 5 DUPLICATE_POLICY last", "RETENTION 50", "RETENTION 0"])
+    return random.choice(
+        [
+            *8 * [f"TS.ADD {key} {time} {value} ENCODING uncompressed CHUNK_SIZE 48 {options}"],
+            f"TS.MADD {key} {time} {value} {other} {time + 1} 1",
+            f"TS.INCRBY {key} 1 TIMESTAMP {time if random.randrange(5) else -time}",
+            f"TS.ALTER {key} {options}",
+            f"TS.DEL {key} {time} {random.choice([time + 20, '+'])}",
+            f"TS.CREATERULE {key} {other} AGGREGATION {random.choice(AGGREGATORS)} 10",
+        ]
+    )
+
+
+def check_accepted_writes(binary, modules, random):
+    """No write that Redis has accepted may fail an import."""
+    for _ in range(40):
+        with redis_with_series(modules, "--appendonly", "yes") as redis:
+            # Redis crashes at some of these writes. Its file then has the earlier ones.
+            with suppress(ConnectionError):
+                for prefix in range(20):
+                    key_count = int(redis.client("DBSIZE"))
+                    for _ in range(100):
+                        redis.client.raw(*odd_write(random, prefix).split())
+                    skip_extra_replies(redis.client)
+            copy = partial(shutil.copytree, redis.folder, ignore=shutil.ignore_patterns("log"), dirs_exist_ok=True)
+            with Server(binary, prepare=copy) as cairn:
+                assert int(cairn.client("DBSIZE")) >= key_count
+
+
 def check_refused_sample(redis, cairn):
-    """A replica must report a sample of TS.MADD that it cannot add."""
+    """A replica repairs a duplicate by a full sync. It must report a sample of TS.MADD that has no series."""
     redis.client("TS.CREATE", "refused")
     follow(cairn, redis)
     # After a partial sync, the link is up before the replica has the series.
     assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
     cairn.client("CONFIG", "SET", "replica-read-only", "no")
-    cairn.client("TS.ADD", "refused", 1, 1)
+    cairn.client.raw("TS.MADD", "refused", 1, 1, "refused", 2, 1)
     redis.client.raw("TS.MADD", "refused", 1, 2)
+    assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
+    assert cairn.client.raw("TS.RANGE", "refused", "-", "+") == redis.client.raw("TS.RANGE", "refused", "-", "+")
+    cairn.client("DEL", "refused")
+    redis.client.raw("TS.MADD", "refused", 3, 2)
     wait_until("the replica stops", lambda: "stopped, because the command TS.MADD" in cairn.log())
 
 
@@ -320,7 +363,9 @@ def main():
             compare_ignored_buckets(*pair, random)
         check_negative_timestamps(redis, cairn)
         check_refused_sample(redis, cairn)
-    print("ok  rules on replicas\n4 passed, 0 failed")
+    print("ok  rules on replicas", flush=True)
+    check_accepted_writes(binary, modules, random)
+    print("ok  an import of odd writes\n5 passed, 0 failed")
 
 
 if __name__ == "__main__":

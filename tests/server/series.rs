@@ -406,3 +406,19 @@ fn samples_of_redis_with_negative_timestamps_are_left_out() {
     fs::copy(fixture("series-negative-redis-8.8.aof"), commands.path("appendonly.aof")).unwrap();
     check(&mut Server::start_on(&commands, &[]).kill_and_restart(&commands, &[]).client(), conversation);
 }
+
+/// Redis can lack samples that Cairn has, and so accept a write that Cairn would refuse.
+#[test]
+fn an_import_keeps_the_writes_that_redis_has_accepted() {
+    let lines = "TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.ADD a 1 3,TS.MADD a 200 4,\
+        TS.INCRBY a 1 TIMESTAMP 150,TS.ADD b 200 1 RETENTION 10,TS.ADD b 1 1";
+    let (directory, mut commands) = (DataDirectory::new(), Vec::new());
+    lines.split(',').for_each(|line| cairn::resp::write_command(&mut commands, &Vec::from_iter(line.split(' '))));
+    fs::write(directory.path("appendonly.aof"), commands).unwrap();
+    let conversation = r#"
+        TS.RANGE a - + => [[:1 +3] [:200 +5]]
+        TS.RANGE b - + => [[:200 +1]]
+        TS.ADD a 1 0   => contains "BLOCK"
+    "#;
+    check(&mut Server::start_on(&directory, &[]).kill_and_restart(&directory, &[]).client(), conversation);
+}

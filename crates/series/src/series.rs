@@ -107,6 +107,15 @@ impl Series {
         result
     }
 
+    /// Returns the error that the retention or the duplicate policy has for this sample.
+    pub fn refusal(&self, sample: Sample, policy: DuplicatePolicy) -> Option<Error> {
+        if sample.timestamp < self.samples.floor() {
+            return Some(Error::Expired);
+        }
+        self.newest().filter(|newest| sample.timestamp <= newest.timestamp)?;
+        policy.resolve(self.samples.stored_value(sample.timestamp)?, sample.value).err()
+    }
+
     /// Adds a sample. The caller chooses the policy: ON_DUPLICATE, or the policy of the series, or that of the server.
     pub fn add(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
         check(sample.timestamp <= TIMESTAMP_MAX)?;
@@ -185,6 +194,13 @@ impl Series {
             return Err(Error::NanIncrement);
         }
         Ok(Sample { timestamp, value: canonical(newest.value + amount) })
+    }
+
+    /// Like [`Series::incremented`], but never fails. A late increment gets the newest timestamp, and NaN is skipped.
+    pub fn forced_increment(&self, timestamp: u64, amount: f64) -> Sample {
+        let timestamp = self.newest().map_or(timestamp, |newest| timestamp.max(newest.timestamp));
+        let total = Finder::new(&self.samples).number_before(timestamp + 1).map_or(0.0, |last| last.value);
+        Sample { timestamp, value: canonical(total + amount) }
     }
 
     /// Returns true if the rule cannot compute the bucket of a timestamp again. Then a delete from there on fails.

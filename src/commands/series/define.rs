@@ -2,12 +2,13 @@
 
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
-use super::copies::{note_key_like_option, watch_expired_samples};
+use super::copies::watch_expired_samples;
 use super::operation::store_new;
 use super::options::{SETTING_OPTIONS, parse_settings};
 use super::{MISSING, find, links};
 use crate::base::double::parse_double;
 use crate::base::number::format_double;
+use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::config::choices::Choice;
 use crate::config::special_values::KeyspaceEvents;

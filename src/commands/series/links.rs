@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering;
 
 use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
-use super::copies::{note_key_like_option, note_other_result};
 use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
 use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
+use crate::commands::redis_copies::{note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::Engine;
 use crate::execution::effects::{add_replica_command, reserve_log_space};

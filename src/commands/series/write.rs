@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cairn_series::{Added, DuplicatePolicy, Sample, Series};
+use cairn_series::{Added, DuplicatePolicy, Error, Sample, Series};
 
-use super::copies::{note_key_like_option, note_other_result, note_refused_sample};
+use super::copies::note_refused_sample;
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -12,6 +12,7 @@ use super::options::{parse_policy, parse_timestamp, parse_value, words_after};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
+use crate::commands::redis_copies::{is_accepted_by_redis, note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
@@ -46,6 +47,17 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
 
 /// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.
 fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
+    // Redis can have other samples than this server, for example fewer expired ones. Then its decision counts.
+    let refusal = if is_accepted_by_redis(cx) { find(cx, key)?.refusal(sample, policy) } else { None };
+    if refusal.is_some() {
+        note_other_result(cx);
+    }
+    let policy = match refusal {
+        None => policy,
+        // The retention would hide this sample at once.
+        Some(Error::Expired) => return Ok(Some(sample.timestamp)),
+        Some(_) => DuplicatePolicy::Last,
+    };
     let outcome = Operation::Add(sample, policy).run(cx, key)?;
     links::apply_results(cx, key, outcome.rules).map(|()| outcome.ignored)
 }
@@ -81,7 +93,8 @@ enum Attempt {
     Ignored {
         newest_timestamp: u64,
     },
-    /// Nothing has changed, because the key is missing, or the configuration or another key matters.
+    /// Nothing has changed, because the key is missing, the sample is refused, or the configuration or another key
+    /// matters.
     Unhandled,
 }
 
@@ -93,19 +106,19 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
         let series = series_mut(entry);
         let policy = match policy_of(series, options) {
             Ok(Some(policy)) if !series.may_change_destinations(sample.timestamp) => policy,
-            _ => return (0, Ok(Attempt::Unhandled)),
+            _ => return (0, Attempt::Unhandled),
         };
         match series.write_and_trim(key, |series| series.add(sample, policy)) {
             Ok(Added::Stored(results)) => {
                 assert!(results.changes.is_empty(), "no rule has left its bucket");
                 may_differ_in_redis = results.may_differ_in_redis;
-                (1, Ok(Attempt::Stored(policy)))
+                (1, Attempt::Stored(policy))
             }
-            Ok(Added::Ignored { newest_timestamp }) => (0, Ok(Attempt::Ignored { newest_timestamp })),
-            Err(error) => (0, Err(error)),
+            Ok(Added::Ignored { newest_timestamp }) => (0, Attempt::Ignored { newest_timestamp }),
+            Err(_) => (0, Attempt::Unhandled),
         }
     });
-    let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Ok(Attempt::Unhandled))?;
+    let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Attempt::Unhandled);
     if may_differ_in_redis {
         note_other_result(cx);
     }
@@ -231,7 +244,16 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     } else {
         create_for_sample(cx, args, options)?;
     }
-    let sample = find(cx, key)?.incremented(timestamp, sign * amount)?;
+    let sample = match find(cx, key)?.incremented(timestamp, sign * amount) {
+        // The newest sample differs in Redis. For example, an increment without TIMESTAMP has used another clock.
+        Err(error @ (Error::LateIncrement | Error::NanIncrement)) if is_accepted_by_redis(cx) => {
+            if error == Error::NanIncrement {
+                note_other_result(cx);
+            }
+            find(cx, key)?.forced_increment(timestamp, sign * amount)
+        }
+        sample => sample?,
+    };
     let ignored = store(cx, key, sample, DuplicatePolicy::Last)?;
     if ignored.is_none() {
         note_key_like_option(cx, key, &["TIMESTAMP"]);

@@ -8,6 +8,7 @@ use super::{
     is_word, parse_in, parse_number, parse_share, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
+use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -32,6 +33,7 @@ impl Settings {
         store(cx, key, Bloom::new(self.error_rate, self.capacity, growth, &room(cx))?)?;
         let last = growth.map_or("NONSCALING".into(), |growth| format!("EXPANSION {growth}"));
         let arguments = format!("{:?} {} {last}", self.error_rate, self.capacity);
+        note_key_like_option(cx, key, &["EXPANSION", "NONSCALING"]);
         add_effect(cx, "BF.RESERVE", key, &arguments.split(' ').collect::<Vec<_>>());
         Ok(())
     }

@@ -8,6 +8,7 @@ use super::{
     is_word, parse_in, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
+use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -40,27 +41,31 @@ fn create(cx: &mut Cx<'_>, key: &[u8], capacity: u64, settings: CuckooSettings) 
     store(cx, key, Cuckoo::new(capacity, settings, &room(cx))?)?;
     let CuckooSettings { bucket_size, iterations, growth } = settings;
     let arguments = format!("{capacity} BUCKETSIZE {bucket_size} MAXITERATIONS {iterations} EXPANSION {growth}");
+    note_key_like_option(cx, key, &["BUCKETSIZE", "MAXITERATIONS", "EXPANSION"]);
     add_effect(cx, "CF.RESERVE", key, &arguments.split(' ').collect::<Vec<_>>());
     Ok(())
 }
 
 /// CF.RESERVE key capacity [BUCKETSIZE size] [MAXITERATIONS count] [EXPANSION growth]
 pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let ((options, []), mut settings) = (args[3..].as_chunks(), cx.write_defaults(default_settings)) else {
+    let (options, mut settings) = (&args[3..], cx.write_defaults(default_settings));
+    if !options.len().is_multiple_of(2) {
         return Err(wrong_arity(args));
-    };
+    }
     parse_i64(args[2]).ok_or(ReplyError::new(BAD_CAPACITY))?;
-    for [option, value] in options {
-        if is_word(option, "BUCKETSIZE") {
-            let errors = ["Couldn't parse BUCKETSIZE", "BUCKETSIZE: value must be in the range [1, 255]"];
-            settings.bucket_size = parse_in(value, 1..=u8::MAX.into(), errors)? as u8;
-        } else if is_word(option, "MAXITERATIONS") {
-            let errors = ["Couldn't parse MAXITERATIONS", "MAXITERATIONS: value must be in the range [1, 65535]"];
-            settings.iterations = parse_in(value, 1..=u16::MAX.into(), errors)? as u16;
-        } else if is_word(option, "EXPANSION") {
-            let errors = ["Couldn't parse EXPANSION", "EXPANSION: value must be in the range [0, 32768]"];
-            settings.growth = parse_in(value, 0..=GROWTH_MAX, errors)? as u16;
-        }
+    // As in Redis, an option can be at any position, and only its first value counts.
+    let value_of = |name| options.windows(2).find(|pair| is_word(pair[0], name)).map(|pair| pair[1]);
+    if let Some(value) = value_of("MAXITERATIONS") {
+        let errors = ["Couldn't parse MAXITERATIONS", "MAXITERATIONS: value must be in the range [1, 65535]"];
+        settings.iterations = parse_in(value, 1..=u16::MAX.into(), errors)? as u16;
+    }
+    if let Some(value) = value_of("BUCKETSIZE") {
+        let errors = ["Couldn't parse BUCKETSIZE", "BUCKETSIZE: value must be in the range [1, 255]"];
+        settings.bucket_size = parse_in(value, 1..=u8::MAX.into(), errors)? as u8;
+    }
+    if let Some(value) = value_of("EXPANSION") {
+        let errors = ["Couldn't parse EXPANSION", "EXPANSION: value must be in the range [0, 32768]"];
+        settings.growth = parse_in(value, 0..=GROWTH_MAX, errors)? as u16;
     }
     let errors = [BAD_CAPACITY, "Capacity must be in the range [2 * BUCKETSIZE, 1073741824]"];
     let capacity = parse_in(args[2], 2 * u64::from(settings.bucket_size)..=CAPACITY_MAX, errors)?;

@@ -84,12 +84,12 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // With an invalid count, no slot is locked. So the keys come last.
     let mut old = find::<TDigest>(cx, args[1])?.cloned();
     while let Some(option) = options.split_off_first() {
-        if is_word(option, "COMPRESSION") {
+        if is_word(option, "COMPRESSION") && compression.is_none() {
             compression = Some(parse_compression(cx, options.split_off_first().ok_or_else(|| wrong_arity(args))?)?);
         } else if is_word(option, "OVERRIDE") {
             old = None;
         } else if !is_final(cx) {
-            // A primary with Redis passes on unknown words beside a known option.
+            // A primary with Redis passes on unknown and repeated words beside a known option.
             return Err(WRONG_KEYWORD);
         }
     }
