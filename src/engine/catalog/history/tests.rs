@@ -1,3 +1,5 @@
+//! Tests of the history on a simulated disk.
+
 use std::sync::Arc;
 
 use cairn_search::{Dictionary, Item};
