@@ -8,7 +8,7 @@ use crate::execution::replication::copy_check::{before_propagation, note_failure
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
 
-fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
+pub(super) fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
     cx.session.relay_buffer.is_some() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
 }
 
@@ -32,9 +32,4 @@ pub(super) fn note_key_like_option(cx: &mut Cx<'_>, key: &[u8], options: &[&str]
     if options.iter().any(|option| is_word(key, option)) {
         note_other_result(cx);
     }
-}
-
-/// Returns true if Redis has accepted this write. Redis replicates and logs no others.
-pub(super) fn is_accepted_by_redis(cx: &Cx<'_>) -> bool {
-    is_from_redis_primary(cx) || (cx.session.is_loading_file && !cx.session.in_script)
 }

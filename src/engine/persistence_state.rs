@@ -166,8 +166,6 @@ pub struct LogStatus {
     pub free_bytes: u64,
     /// The earliest Unix time whose data set the log can restore.
     pub restorable_from_ms: u64,
-    /// The Unix time from which the history of the indexes has all changes, or 0.
-    pub index_history_from_ms: u64,
     /// When the disk became full, as a value of [`clock::steady_ms`].
     pub full_since_ms: Option<u64>,
     /// True if compacting all slot logs would free space.

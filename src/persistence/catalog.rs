@@ -41,13 +41,13 @@ fn load_all(engine: &Engine, directory: &LockedDirectory) -> Result<(), String> 
 
 /// Sets the directory where changes of the catalog are saved.
 pub fn set_storage(engine: &Engine, storage: &Arc<dyn Storage>) -> Result<(), String> {
-    engine.catalog.set_storage(storage)
+    engine.catalog.set_storage(storage).map_err(|error| error.to_string())
 }
 
 /// Loads a library or the definition of an index. Replaces an existing one with the same name.
 pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
     let loaded = if Definitions::is_stored_form(item) {
-        engine.catalog.update(|catalog| load_index(catalog, item))
+        engine.catalog.update(|catalog| load_index(&mut catalog.indexes, item))
     } else {
         engine.catalog.insert(compile(engine, item)?, true)
     };
@@ -59,7 +59,7 @@ pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String
     let mut catalog = Catalog::default();
     for item in items {
         if Definitions::is_stored_form(item) {
-            load_index(&mut catalog, item)?
+            load_index(&mut catalog.indexes, item)?
         } else {
             catalog.insert(compile(engine, item)?)?
         }
@@ -67,8 +67,9 @@ pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String
     Ok(catalog)
 }
 
-fn load_index(catalog: &mut Catalog, item: &[u8]) -> Result<(), String> {
-    catalog.indexes.load(item).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
+/// Adds one of the [`Definitions::stored_forms`].
+pub fn load_index(definitions: &mut Definitions, item: &[u8]) -> Result<(), String> {
+    definitions.load(item).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
 }
 
 fn compile(engine: &Engine, code: &[u8]) -> Result<Library, String> {

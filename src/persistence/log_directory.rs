@@ -35,7 +35,7 @@ pub const UNFINISHED_FILE_NAME: &str = "moving-in";
 /// Name of a log inside a directory that must stay.
 const INNER_NAME: &str = "inner-log";
 /// The name of each file of a log begins with one of these words, and goes on with a number or one of [`ENDINGS`].
-const FILE_NAME_STARTS: [&str; 13] = [
+const FILE_NAME_STARTS: [&str; 14] = [
     "backlog",
     "functions",
     "index-history",
@@ -43,6 +43,7 @@ const FILE_NAME_STARTS: [&str; 13] = [
     "last-loss-file",
     "lock",
     "manifest",
+    "removed-indexes",
     "replicated-at",
     "replication",
     "reported-loss",
@@ -293,7 +294,8 @@ fn remove_log_files(path: &Path) -> io::Result<()> {
 
 fn is_log_file(name: &str) -> bool {
     let is_number = |text: &str| text.len() >= 4 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_ending = |end: &str| ENDINGS.contains(&end) || end.strip_prefix('-').is_some_and(is_number);
+    let is_numbered = |end: &str| end.strip_suffix(".new").unwrap_or(end).strip_prefix('-').is_some_and(is_number);
+    let is_ending = |end: &str| ENDINGS.contains(&end) || is_numbered(end);
     FILE_NAME_STARTS.iter().any(|start| name.strip_prefix(start).is_some_and(is_ending))
 }
 

@@ -15,9 +15,9 @@ use cairn_search::Definitions;
 use super::log_directory::LogDirectory;
 use super::offline_log::OfflineLog;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::base::{clock, random, timestamp};
+use crate::base::timestamp;
 use crate::engine::catalog;
-use crate::engine::catalog::history::{Earlier, History};
+use crate::engine::catalog::history::History;
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -85,15 +85,11 @@ fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storag
     let (mut items, mut current) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
     items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
     let history = History::read(offline_log.storage())?;
-    let Earlier { mut definitions, flushed } = history.undo_after(offline_log.storage(), moment_ms, &current)?;
-    // In a cluster, a flush on this node has removed the indexes on all shards. They need new versions to come back.
-    let is_removed = |name: &_| current.version(name).is_some() && current.item(name).is_none();
-    let removed = flushed.into_iter().filter(is_removed).filter_map(|name| definitions.item(&name).cloned());
-    let changes = removed.map(|item| (item.name(), Some(item))).collect();
-    definitions.merge(&current.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
+    let mut earlier = history.undo_after(offline_log.storage(), moment_ms, &current);
+    earlier.prepare_for_cluster(&current);
     history.copy_until(offline_log.storage(), moment_ms, &**into)?;
-    catalog::file::write(items.iter().map(Vec::as_slice).chain(definitions.stored_forms()), into)?;
-    Ok(!history.covers(moment_ms, &current))
+    catalog::file::write(items.iter().map(Vec::as_slice).chain(earlier.definitions.stored_forms()), into)?;
+    Ok(!history.covers(moment_ms, &current) || moment_ms < earlier.readable_from_ms)
 }
 
 /// Returns for each slot the sequence number of the last record that is restored.

@@ -110,7 +110,16 @@ struct ServiceState {
     waiting_base_ms: Option<u64>,
     /// True if a rewind waits for the running checkpoint.
     is_checkpoint_awaited: bool,
+    /// Size of the files of the history of indexes that the next checkpoint removes.
+    old_history_bytes: u64,
     activity: ActivityWatch,
+}
+
+impl ServiceState {
+    /// Returns true if a checkpoint that compacts all slot logs would free space.
+    fn can_free_space(&self, has_new_changes: bool) -> bool {
+        has_new_changes || !self.is_compacted || self.old_history_bytes > 0
+    }
 }
 
 pub fn fsync_policy(config: &Config) -> FsyncPolicy {
@@ -438,16 +447,15 @@ impl PersistenceService {
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
-        // A checkpoint also trims the history of the indexes.
         let history_bytes = self.engine.catalog.old_history_bytes(keep_from_ms);
-        let (state, now_ms) = (self.state.lock(), clock::steady_ms());
+        let (mut state, now_ms) = (self.state.lock(), clock::steady_ms());
+        state.old_history_bytes = history_bytes;
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
         }
         // Pause for as long as the last compaction took, so that a large data set is not compacted all the time.
         let has_paused = now_ms >= state.compacted_ms + state.compaction_took_ms;
-        let can_free_space = has_new_changes || !state.is_compacted || history_bytes > 0;
-        if is_full && can_free_space && has_paused {
+        if is_full && state.can_free_space(has_new_changes) && has_paused {
             return Some(true);
         }
         let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
@@ -501,12 +509,11 @@ impl PersistenceService {
         // Without pauses, a worker on the same core would wait until all slots are counted.
         let mut pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
         let space = is_due.then(|| (log.totals(&mut || pacer.pause()), log.tablespace.current().disk_bytes()));
-        let (has_new_changes, history_from_ms) = (log.journal.has_new_changes(), self.engine.catalog.history_from_ms());
+        let has_new_changes = log.journal.has_new_changes();
         let mut state = self.state.lock();
-        let can_free_space = has_new_changes || !state.is_compacted;
+        let can_free_space = state.can_free_space(has_new_changes);
         let report = &mut state.log_status;
         report.is_enabled = true;
-        report.index_history_from_ms = history_from_ms;
         report.stop_reason = log.stop_reason();
         (report.journal_bytes, report.checkpoint_due_bytes) =
             (log.journal.unreleased_bytes(), log.checkpoint_due_bytes());

@@ -149,7 +149,7 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
             history
                 .damaged_names
                 .iter()
-                .for_each(|name| report.add(ToolStatus::Intact, format!("gap: {name} is damaged")));
+                .for_each(|name| report.add(ToolStatus::Intact, format!("gap: {name} is damaged or cannot be read")));
         }
         Err(error) => report.add(ToolStatus::Damaged, format!("damage: {error}")),
     }

@@ -288,12 +288,13 @@ def odd_write(random, prefix):
     """Returns a write that can leave Redis with other samples than Cairn."""
     key, other = (f"{prefix}{random.choice('abc')}" for _ in range(2))
     time, value = random.randrange(random.choice([9, 300])), random.choice([1, 2, 7, "nan"])
-    options = random.choice(["", "IGNORE 5 5 DUPLICATE_POLICY last", "RETENTION 50", "RETENTION 0"])
+    options = random.choice(["", "IGNORE 5 5 DUPLICATE_POLICY last", "RETENTION 10", "RETENTION 50", "RETENTION 0"])
     return random.choice(
         [
             *8 * [f"TS.ADD {key} {time} {value} ENCODING uncompressed CHUNK_SIZE 48 {options}"],
             f"TS.MADD {key} {time} {value} {other} {time + 1} 1",
             f"TS.INCRBY {key} 1 TIMESTAMP {time if random.randrange(5) else -time}",
+            f"TS.DECRBY {key} 1" if random.randrange(9) == 0 else f"TS.DEL {key} {time} {time}",
             f"TS.ALTER {key} {options}",
             f"TS.DEL {key} {time} {random.choice([time + 20, '+'])}",
             f"TS.CREATERULE {key} {other} AGGREGATION {random.choice(AGGREGATORS)} 10",

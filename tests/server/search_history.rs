@@ -155,9 +155,7 @@ fn a_cluster_returns_to_its_earlier_indexes_although_a_node_was_down() {
 #[ignore = "slow: make slow-tests runs it"]
 fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() {
     let mut nodes = start_cluster_with("ccc", 3, &["--log-retention", "3600"]);
-    // The first shard owns the slot of {bar}.
-    let setup = "FT.CREATE dropped SCHEMA a TAG\nFT.CREATE flushed SCHEMA a TAG\nHSET {bar}1 a x";
-    check(&mut nodes[0].server.client(), setup);
+    check(&mut nodes[0].server.client(), "FT.CREATE dropped SCHEMA a TAG\nFT.CREATE flushed SCHEMA a TAG");
     let earlier = moment();
     check(&mut nodes[0].server.client(), "FT.DROPINDEX dropped\nFLUSHALL\nFT.CREATE later SCHEMA a TAG");
     restore_node(&mut nodes[0], &earlier);

@@ -411,14 +411,25 @@ fn samples_of_redis_with_negative_timestamps_are_left_out() {
 #[test]
 fn an_import_keeps_the_writes_that_redis_has_accepted() {
     let lines = "TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.ADD a 1 3,TS.MADD a 200 4,\
-        TS.INCRBY a 1 TIMESTAMP 150,TS.ADD b 200 1 RETENTION 10,TS.ADD b 1 1";
+        TS.INCRBY a 1 TIMESTAMP 150,TS.CREATE b RETENTION 15,TS.CREATE c,TS.CREATERULE b c AGGREGATION sum 10,\
+        TS.MADD b 187 1 b 191 1 b 200 1,TS.ADD b 1 1,TS.DEL b 1 5,TS.DEL b 1 195";
     let (directory, mut commands) = (DataDirectory::new(), Vec::new());
     lines.split(',').for_each(|line| cairn::resp::write_command(&mut commands, &Vec::from_iter(line.split(' '))));
     fs::write(directory.path("appendonly.aof"), commands).unwrap();
     let conversation = r#"
         TS.RANGE a - + => [[:1 +3] [:200 +5]]
-        TS.RANGE b - + => [[:200 +1]]
+        TS.RANGE b - + => [[:187 +1] [:200 +1]]
         TS.ADD a 1 0   => contains "BLOCK"
     "#;
     check(&mut Server::start_on(&directory, &[]).kill_and_restart(&directory, &[]).client(), conversation);
+}
+
+#[test]
+fn a_replica_with_other_samples_takes_a_full_sync() {
+    let (primary, replica) = (Server::start(), Server::start_with(&["--replica-read-only", "no"]));
+    check(&mut primary.client(), "TS.ADD a 1 1");
+    follow(&replica, &primary);
+    check(&mut replica.client(), "TS.ADD a 9 1");
+    check(&mut primary.client(), "TS.INCRBY a 1 TIMESTAMP 5");
+    replica.client().wait_for("TS.RANGE a - +", &primary.client().run("TS.RANGE a - +"));
 }

@@ -19,6 +19,8 @@ fn each_family_answers_its_questions() {
         CF.DEL bag a                              => :1
         CF.COUNT bag a                            => :1
         CF.ADDNX bag b                            => :0
+        CF.RESERVE twice 8 EXPANSION 2 EXPANSION 0
+        CF.DEBUG twice                            => contains "expansion:2"
         CMS.INITBYPROB hits 0.001 0.01            => +OK
         CMS.INCRBY hits a 5 b 2 a 1               => [:5 :2 :6]
         CMS.INCRBY hits a 1 b x                   => -CMS: Cannot parse number

@@ -208,6 +208,12 @@ impl Series {
         rule.buckets.around(timestamp).start < self.samples.floor()
     }
 
+    /// Returns the first timestamp for which no rule has an [expired bucket](Series::has_expired_bucket).
+    pub fn first_deletable(&self) -> u64 {
+        let Some(last_expired) = self.samples.floor().checked_sub(1) else { return 0 };
+        self.rules.iter().map(|rule| rule.buckets.around(last_expired).end).max().unwrap_or(0)
+    }
+
     /// Deletes the samples from the timestamp `from` to the timestamp `to`, including both.
     pub fn delete(&mut self, from: u64, to: u64) -> Result<Deleted, Error> {
         check(from.max(to) <= TIMESTAMP_MAX)?;

@@ -1,15 +1,31 @@
 //! Finds the writes of samples that can have another result in Redis.
 
+use cairn_json::Dialect;
 use cairn_series::Series;
 
 use super::peek;
-use crate::commands::redis_copies::{is_accepted_by_redis, note_other_result, report};
+use crate::commands::redis_copies::{is_from_redis_primary, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
-/// Handles an error inside the reply of TS.MADD.
+/// Returns true if the write has succeeded on a primary, or on the Redis of an imported file. Such a write must not fail
+/// because this server has other samples. For example, Redis keeps fewer expired ones.
+pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
+    // A rewind also loads a file, but Cairn has written it.
+    let is_imported = cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn;
+    cx.session.relay_buffer.is_some() || (is_imported && !cx.session.in_script)
+}
+
+/// Causes a full sync of this replica, because an [accepted](is_accepted) write does not fit its samples.
+pub(super) fn note_other_samples(cx: &mut Cx<'_>) {
+    if cx.session.relay_buffer.is_some() {
+        report(cx, &cairn_json::Error::OtherMeaning.into());
+    }
+}
+
+/// Handles an error inside the reply of TS.MADD. A Redis primary and a file have only samples that were accepted.
 pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
-    if is_accepted_by_redis(cx) {
+    if is_from_redis_primary(cx) || (cx.session.is_loading_file && !cx.session.in_script) {
         report(cx, error);
     }
 }

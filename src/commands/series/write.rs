@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Error, Sample, Series};
 
-use super::copies::note_refused_sample;
+use super::copies::{is_accepted, note_other_samples, note_refused_sample};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -12,7 +12,7 @@ use super::options::{parse_policy, parse_timestamp, parse_value, words_after};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
-use crate::commands::redis_copies::{is_accepted_by_redis, note_key_like_option, note_other_result};
+use crate::commands::redis_copies::{note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
@@ -45,12 +45,11 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
     if log_bytes == 0 { Ok(()) } else { reserve_log_space(cx, args, log_bytes) }
 }
 
-/// Adds a sample after [`prepare`]. Returns the timestamp of the newest sample if IGNORE has dropped this one.
+/// Adds a sample after [`prepare`]. If IGNORE or the retention has dropped it, returns the timestamp for the reply.
 fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
-    // Redis can have other samples than this server, for example fewer expired ones. Then its decision counts.
-    let refusal = if is_accepted_by_redis(cx) { find(cx, key)?.refusal(sample, policy) } else { None };
+    let refusal = if is_accepted(cx) { find(cx, key)?.refusal(sample, policy) } else { None };
     if refusal.is_some() {
-        note_other_result(cx);
+        note_other_samples(cx);
     }
     let policy = match refusal {
         None => policy,
@@ -245,10 +244,10 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
         create_for_sample(cx, args, options)?;
     }
     let sample = match find(cx, key)?.incremented(timestamp, sign * amount) {
-        // The newest sample differs in Redis. For example, an increment without TIMESTAMP has used another clock.
-        Err(error @ (Error::LateIncrement | Error::NanIncrement)) if is_accepted_by_redis(cx) => {
-            if error == Error::NanIncrement {
-                note_other_result(cx);
+        Err(error @ (Error::LateIncrement | Error::NanIncrement)) if is_accepted(cx) => {
+            // An increment without TIMESTAMP uses the clock of this server. It may be behind, also after a full sync.
+            if error == Error::NanIncrement || words_after(options, "TIMESTAMP").is_some() {
+                note_other_samples(cx);
             }
             find(cx, key)?.forced_increment(timestamp, sign * amount)
         }

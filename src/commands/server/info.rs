@@ -416,7 +416,7 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("log_disk_free_bytes", log.free_bytes);
         text.aliased_field(["log_checkpoints", "log_settle_passes"], log.checkpoint_count);
         text.field("log_restorable_from_ms", log.restorable_from_ms);
-        text.field("log_index_history_from_ms", log.index_history_from_ms);
+        text.field("log_index_history_from_ms", engine.catalog.history_from_ms());
         text.field("log_syncs", log.syncs);
         text.aliased_field(["log_write_delay_ms", "log_writer_delay_ms"], log.write_delay_ms);
         text.aliased_field(["log_stop_reason", "log_stopped"], log.stop_reason.as_deref().unwrap_or("no"));

@@ -13,13 +13,14 @@ pub mod transaction;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, io};
 
 use cairn_search::Definitions;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::file::CatalogFile;
+use self::file::{CatalogFile, Stage};
 use self::history::{Entry, HistoryWriter};
 use super::script::{Function, Library};
 use crate::base::clock;
@@ -128,6 +129,8 @@ pub struct CatalogStore {
     files: Mutex<Option<Files>>,
     /// While a transaction runs, the catalog that it began with.
     before_transaction: Mutex<Option<Arc<Catalog>>>,
+    /// INFO reads this without waiting for the files.
+    history_from_ms: AtomicU64,
 }
 
 impl CatalogStore {
@@ -143,13 +146,15 @@ impl CatalogStore {
             let writer = &files.as_ref().ok_or_else(|| io::Error::other("the log is off"))?.history;
             ((*self.committed()).clone(), writer.storage.clone(), writer.history.clone())
         };
-        catalog.indexes = history.undo_after(&*storage, moment_ms, &catalog.indexes)?.definitions;
+        let earlier = history.undo_after(&*storage, moment_ms, &catalog.indexes);
+        self.history_from_ms.fetch_max(earlier.readable_from_ms, Ordering::Relaxed);
+        catalog.indexes = earlier.definitions;
         Ok(catalog)
     }
 
-    /// See [`HistoryWriter::complete_from_ms`].
+    /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
     pub fn history_from_ms(&self) -> u64 {
-        self.files.lock().as_ref().map_or(0, |files| files.history.complete_from_ms())
+        self.history_from_ms.load(Ordering::Relaxed)
     }
 
     /// See [`HistoryWriter::old_bytes`].
@@ -159,7 +164,10 @@ impl CatalogStore {
 
     /// See [`HistoryWriter::trim`].
     pub fn trim_history(&self, keep_from_ms: u64) -> io::Result<()> {
-        self.files.lock().as_mut().map_or(Ok(()), |files| files.history.trim(keep_from_ms))
+        let Some(Files { history, .. }) = &mut *self.files.lock() else { return Ok(()) };
+        let outcome = history.trim(keep_from_ms);
+        self.history_from_ms.fetch_max(history.complete_from_ms(), Ordering::Relaxed);
+        outcome
     }
 
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
@@ -197,7 +205,8 @@ impl CatalogStore {
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set).map_err(CatalogError::Invalid)?;
-        if let Some(entry) = Entry::between(&self.committed().indexes, &set.indexes, clock::unix_ms(), false) {
+        let entry = Entry::between(&self.committed().indexes, &set.indexes, clock::unix_ms(), false);
+        if let Some(entry) = entry.filter(|_| file.stage() != Stage::CommitFailed) {
             // The commit of a transaction appends the entry, because only then the time of its records is known.
             let is_in_transaction = self.before_transaction.lock().is_some();
             let stored = if is_in_transaction { history.reserve(&entry) } else { history.append(&entry) };
@@ -212,15 +221,17 @@ impl CatalogStore {
     pub fn take_from(&self, other: &CatalogStore) {
         let mut files = self.files.lock();
         *files = other.files.lock().take();
+        self.history_from_ms.store(other.history_from_ms(), Ordering::Relaxed);
         *self.current.write() = std::mem::take(&mut *other.current.write());
     }
 
     /// Stores the catalog in the directory of a log from now on.
-    pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), String> {
+    pub fn set_storage(&self, storage: &Arc<dyn Storage>) -> Result<(), CatalogError> {
         let mut files = self.files.lock();
         let current = self.current();
-        let history = HistoryWriter::open(storage, &current.indexes).map_err(|error| error.to_string())?;
-        let catalog = CatalogFile::create(storage, &current).map_err(|error| CatalogError::Write(error).to_string())?;
+        let history = HistoryWriter::open(storage, &current.indexes).map_err(CatalogError::Write)?;
+        let catalog = CatalogFile::create(storage, &current).map_err(CatalogError::Write)?;
+        self.history_from_ms.store(history.complete_from_ms(), Ordering::Relaxed);
         *files = Some(Files { catalog, history });
         Ok(())
     }

@@ -12,8 +12,8 @@
 //! The file of step 2 is the *prepared* file. Its name has the slot and the sequence number of the first record. A
 //! transaction without records skips this step.
 //!
-//! Step 2 first appends to the [history](super::history). The space for this and for the records is reserved, and the renames need
-//! none. An error in step 2 or 3 makes the log fail, because the memory already has the changes.
+//! Step 2 first appends an entry to the [history](super::history). The space for the entry and the records is reserved,
+//! and the renames need none. An error in step 2 or 3 makes the log fail, because the memory already has the changes.
 
 use std::io;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl CatalogStore {
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
                 let time_ms = first_record.map_or_else(clock::unix_ms, |first| first.time_ms);
                 let (old, new) = (self.committed(), self.current());
-                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, first_record.is_some())
+                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, true)
                     && let Err(error) = history.append(&entry)
                 {
                     log.fail(&format!("writing the history of indexes: {error}"));

@@ -90,7 +90,7 @@ fn open_indexes(engine: &Arc<Engine>, health: DiskHealth) {
     engine.check_indexes();
 }
 
-/// Checks the size limit of the tablespace files. The simulated disk allows larger files, because the journal needs them.
+/// Checks the size limit of the tablespace files. The simulated disk allows larger files for the journal.
 fn check_tablespace_lengths(disk: &SimulatedDisk) {
     for name in disk.file_names().unwrap().iter().filter(|name| name.starts_with("slots-")) {
         let length = disk.open(name).and_then(|file| file.len()).unwrap();

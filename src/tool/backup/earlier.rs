@@ -48,8 +48,8 @@ struct Request<'a> {
     had_cluster: bool,
 }
 
-/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica or in no cluster at that moment,
-/// or whose history of indexes has a gap.
+/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica or in no cluster at that
+/// moment, or whose history of indexes has a gap.
 pub(super) fn copy(
     server: &str,
     downloader: &Downloader<'_>,
@@ -95,7 +95,7 @@ pub(super) fn copy(
             status = ToolStatus::Incomplete;
         }
         if has_index_gap {
-            println!("The history of the indexes on {} has a gap. The indexes can have later changes.", part.node);
+            println!("The history of the indexes on {} has a gap. They may include later changes.", part.node);
             status = ToolStatus::Incomplete;
         }
         part.slots = shard.slots.without(&all_used).iter().chain(used.iter()).collect();

@@ -17,6 +17,7 @@ use crate::base::slot_set::SlotSet;
 use crate::base::{clock, glob};
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
+use crate::persistence::catalog::load_index;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::store::ValueType;
 use crate::store::series::series_of;
@@ -56,7 +57,8 @@ pub(super) struct Source {
     pub newer_keys: BTreeMap<Feature, BTreeMap<SlotId, Vec<u8>>>,
     /// The code of each function library, by its name.
     pub libraries: BTreeMap<String, Vec<u8>>,
-    /// The highest version of each name wins, because a shard may have missed changes. Without versions, the first file wins.
+    /// The highest version of each name wins, because a shard may have missed changes. Without versions, the first
+    /// file wins.
     pub indexes: Definitions,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
@@ -111,9 +113,7 @@ impl Source {
                 Ok(())
             }
             RdbEvent::CatalogItem(_) if !self.patterns.is_empty() => Ok(()),
-            RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => {
-                indexes.load(entry).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
-            }
+            RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => Ok(load_index(&mut indexes, entry)?),
             RdbEvent::CatalogItem(code) => self.add_library(code),
             _ => Ok(()),
         })?;

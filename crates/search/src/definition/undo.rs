@@ -1,4 +1,4 @@
-//! Reverses changes of definitions, for a restore to an earlier time. Temporary indexes count as unknown names, because
+//! Reverses changes of definitions, for a restore to an earlier time. A restore leaves out temporary indexes, because
 //! they would delete restored keys.
 //!
 //! ```text
@@ -64,7 +64,10 @@ impl Undo {
                     return None;
                 }
                 (Some(old), Some(new)) => {
-                    Action::Edit { added: Part::only_in(new, old), removed: Part::only_in(old, new) }
+                    let mut added = Part::only_in(new, old);
+                    // The old definition replaces the new one.
+                    added.retain(|part| !matches!(part, Part::Definition(_)));
+                    Action::Edit { added, removed: Part::only_in(old, new) }
                 }
             };
             Some(Undo { name: name.clone(), version, action })
@@ -141,7 +144,6 @@ impl Part {
         }
     }
 
-    /// A definition stays until [`Part::add_to`] replaces it.
     fn remove_from(self, item: &mut Item) {
         match (self, item) {
             (Part::Alias(alias), Item::Index(index)) => _ = index.aliases.remove(&alias),

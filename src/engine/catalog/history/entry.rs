@@ -3,8 +3,8 @@
 //! ```text
 //! file   one payload as for FUNCTION DUMP for each entry, with the oldest first
 //! entry  a head; each `Undo`
-//! head   "#!change 1\n"; the Unix time in milliseconds, the digests before and after the change, and 1 if the change
-//!        was committed together with keys, or else 0. Each number has 8 bytes, little-endian
+//! head   "#!change 1\n"; the Unix time in milliseconds, the digests before and after the change, and 1 for a
+//!        transaction, or else 0. Each number has 8 bytes, little-endian
 //! ```
 
 use cairn_search::{Decoder, Definitions, Encoder, Undo};
@@ -14,36 +14,46 @@ use crate::rdb::libraries;
 
 const HEAD_START: &[u8] = b"#!change 1\n";
 
+/// [`Definitions::content_digest`] before and after a change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Digests {
+    pub before: u64,
+    pub after: u64,
+}
+
+impl Digests {
+    pub fn unchanged(definitions: &Definitions) -> Digests {
+        let digest = definitions.content_digest();
+        Digests { before: digest, after: digest }
+    }
+}
+
 /// The change of one command or transaction.
 pub struct Entry {
     pub(super) time_ms: u64,
-    /// [`Definitions::content_digest`] before and after the change.
-    pub(super) digests: [u64; 2],
-    pub(super) has_keys: bool,
+    pub(super) digests: Digests,
+    /// True if the change was committed as a transaction. This includes each flush.
+    pub(super) is_transaction: bool,
     /// The stored form of each [`Undo`].
     pub(super) undos: Vec<Vec<u8>>,
 }
 
 impl Entry {
     /// Returns `None` if there is nothing to undo.
-    pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, has_keys: bool) -> Option<Entry> {
+    pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, is_transaction: bool) -> Option<Entry> {
         let undos: Vec<Vec<u8>> = Undo::between(old, new).iter().map(Undo::encode).collect();
-        (!undos.is_empty()).then(|| Entry {
-            time_ms,
-            digests: [old, new].map(Definitions::content_digest),
-            has_keys,
-            undos,
-        })
+        let digests = || Digests { before: old.content_digest(), after: new.content_digest() };
+        (!undos.is_empty()).then(|| Entry { time_ms, digests: digests(), is_transaction, undos })
     }
 
     /// Returns a *mark*: an entry without undos. It shows which definitions existed at this time.
-    pub(super) fn mark(time_ms: u64, digests: [u64; 2]) -> Entry {
-        Entry { time_ms, digests, has_keys: false, undos: Vec::new() }
+    pub(super) fn mark(time_ms: u64, digests: Digests) -> Entry {
+        Entry { time_ms, digests, is_transaction: false, undos: Vec::new() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        for number in [self.time_ms, self.digests[0], self.digests[1], self.has_keys.into()] {
+        for number in [self.time_ms, self.digests.before, self.digests.after, self.is_transaction.into()] {
             encoder.number(number);
         }
         let head = [HEAD_START, &encoder.finish()].concat();
@@ -52,8 +62,14 @@ impl Entry {
 
     fn decode(mut items: Vec<Vec<u8>>) -> Option<Entry> {
         let read = |head: &mut Decoder<'_>| Some([head.number()?, head.number()?, head.number()?, head.number()?]);
-        let [time_ms, before, after, has_keys] = Decoder::read_all(items.first()?.strip_prefix(HEAD_START)?, read)?;
-        Some(Entry { time_ms, digests: [before, after], has_keys: has_keys != 0, undos: items.split_off(1) })
+        let [time_ms, before, after, is_transaction] =
+            Decoder::read_all(items.first()?.strip_prefix(HEAD_START)?, read)?;
+        Some(Entry {
+            time_ms,
+            digests: Digests { before, after },
+            is_transaction: is_transaction != 0,
+            undos: items.split_off(1),
+        })
     }
 }
 

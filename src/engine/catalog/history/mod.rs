@@ -1,13 +1,13 @@
 //! The changes of indexes and dictionaries. A restore to an earlier time reverses the later ones.
 //!
-//! The history is a row of numbered files with [entries](entry). So a reader needs memory for only one file, and a trim
-//! only removes files.
+//! The history is a sequence of numbered files with [entries](entry). So a reader needs memory for only one file,
+//! and a trim only removes files.
 //!
-//! The server appends an entry before it changes the catalog. So after a crash or an error, an entry may describe a change
-//! that never happened. Such an entry has no effect.
+//! The server appends an entry before it changes the catalog. So after a crash or an error, an entry may describe a
+//! change that never happened. Such an entry has no effect.
 //!
-//! Each entry has digests of the definitions before and after it. If they do not fit the previous entry, there is a *gap*:
-//! files were trimmed, lost or damaged. A restore to a time before the last gap can have later definitions.
+//! Each entry has digests of the definitions before and after it. If they do not fit the previous entry, there is a
+//! *gap*: files were trimmed, lost or damaged. A restore to a time before the last gap can have later definitions.
 
 mod entry;
 #[cfg(test)]
@@ -20,9 +20,10 @@ use std::io;
 use cairn_search::{Definitions, ItemName, Rollback, Undo};
 
 pub(super) use self::entry::Entry;
-use self::entry::FileContent;
+use self::entry::{Digests, FileContent};
 pub(super) use self::writer::HistoryWriter;
 use super::payload_file::{read_all, write_and_rename};
+use crate::base::{clock, random};
 use crate::log::storage::Storage;
 
 pub(super) const NAME_START: &str = "index-history-";
@@ -41,21 +42,21 @@ impl FileInfo {
         format!("{NAME_START}{:016x}", self.number)
     }
 
-    fn read(&self, storage: &dyn Storage) -> io::Result<FileContent> {
-        let name = self.name();
-        match storage.open(&name).and_then(|file| read_all(&*file)) {
-            Ok(bytes) => Ok(FileContent::decode(&bytes[..bytes.len().min(self.end as usize)])),
-            Err(error) => Err(io::Error::new(error.kind(), format!("{name}: {error}"))),
+    /// A file that cannot be read counts as damaged.
+    fn read(&self, storage: &dyn Storage) -> FileContent {
+        match storage.open(&self.name()).and_then(|file| read_all(&*file)) {
+            Ok(bytes) => FileContent::decode(&bytes[..bytes.len().min(self.end as usize)]),
+            Err(_) => FileContent { entries: Vec::new(), end: 0, is_damaged: true },
         }
     }
 }
 
-/// What is known about the files of a directory.
+/// The list of the history files, and the time of the last gap.
 #[derive(Clone, Debug)]
 pub struct History {
     files: Vec<FileInfo>,
     /// The digests of the last entry. The next entry must begin with one of them. `None` after damage.
-    last_digests: Option<[u64; 2]>,
+    last_digests: Option<Digests>,
     /// The Unix time of the first entry after the last gap, or 0.
     gap_ms: u64,
     pub damaged_names: Vec<String>,
@@ -64,8 +65,25 @@ pub struct History {
 /// The definitions of an earlier time.
 pub struct Earlier {
     pub definitions: Definitions,
-    /// The names that were changed later together with keys, as by a flush.
-    pub flushed: BTreeSet<ItemName>,
+    /// The names that were changed later by a transaction. In a cluster with several shards, this is a flush.
+    flushed: BTreeSet<ItemName>,
+    /// The Unix time from which all needed entries could be read, or 0.
+    pub readable_from_ms: u64,
+}
+
+impl Earlier {
+    /// Sets the versions for a node that returns to its cluster with these definitions.
+    pub fn prepare_for_cluster(&mut self, current: &Definitions) {
+        // In one cluster, versions only rise. So a higher one is from an earlier cluster, and must not replace anything.
+        let is_foreign = |name| self.definitions.version(name) > Some(current.version(name).unwrap_or_default());
+        let foreign = self.definitions.changes().filter(|(name, _)| is_foreign(name));
+        self.definitions.apply(Vec::from_iter(foreign.map(|(name, item)| (name.clone(), item.cloned()))));
+        // A flush on this node has removed the indexes on all shards. They need new versions to return.
+        let is_removed = |name: &&ItemName| current.version(name).is_some() && current.item(name).is_none();
+        let removed = self.flushed.iter().filter(is_removed).filter_map(|name| self.definitions.item(name));
+        let changes = removed.map(|item| (item.name(), Some(item.clone()))).collect();
+        self.definitions.merge(&current.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
+    }
 }
 
 impl History {
@@ -75,11 +93,11 @@ impl History {
             let digits = name.strip_prefix(NAME_START).filter(|digits| digits.len() == 16)?;
             u64::from_str_radix(digits, 16).ok()
         };
-        let last_digests = Some([Definitions::default().content_digest(); 2]);
+        let last_digests = Some(Digests::unchanged(&Definitions::default()));
         let mut history = History { files: Vec::new(), last_digests, gap_ms: 0, damaged_names: Vec::new() };
         for number in storage.file_names()?.iter().filter_map(number_of).collect::<BTreeSet<u64>>() {
             let file = FileInfo { number, end: u64::MAX, last_ms: 0 };
-            let content = file.read(storage)?;
+            let content = file.read(storage);
             history.add_file(FileInfo { end: content.end, ..file });
             content.entries.iter().for_each(|entry| history.add_entry(entry));
             if content.is_damaged {
@@ -104,7 +122,7 @@ impl History {
 
     /// Records an entry of the last file.
     fn add_entry(&mut self, entry: &Entry) {
-        if !self.leads_to(entry.digests[0]) {
+        if !self.leads_to(entry.digests.before) {
             self.gap_ms = self.gap_ms.max(entry.time_ms);
         }
         self.last_digests = Some(entry.digests);
@@ -113,7 +131,7 @@ impl History {
     }
 
     fn leads_to(&self, digest: u64) -> bool {
-        self.last_digests.is_some_and(|digests| digests.contains(&digest))
+        self.last_digests.is_some_and(|digests| digest == digests.before || digest == digests.after)
     }
 
     /// Returns true if the history has all changes from the Unix time `moment_ms` to the `current` definitions.
@@ -121,34 +139,40 @@ impl History {
         moment_ms >= self.gap_ms && self.leads_to(current.content_digest())
     }
 
-    /// Splits the files before the first one that has a later entry.
+    /// Splits the files before the first file with an entry after `moment_ms`.
     fn split_at(&self, moment_ms: u64) -> (&[FileInfo], &[FileInfo]) {
         self.files.split_at(self.files.iter().take_while(|file| file.last_ms <= moment_ms).count())
     }
 
     /// Reverses the first entry after the Unix time `moment_ms`, and all entries that follow it.
-    pub fn undo_after(&self, storage: &dyn Storage, moment_ms: u64, current: &Definitions) -> io::Result<Earlier> {
-        let (mut rollback, mut flushed) = (Rollback::new(current), BTreeSet::new());
+    pub fn undo_after(&self, storage: &dyn Storage, moment_ms: u64, current: &Definitions) -> Earlier {
+        let (mut rollback, mut flushed, mut readable_from_ms) = (Rollback::new(current), BTreeSet::new(), 0);
         for (index, file) in self.split_at(moment_ms).1.iter().enumerate().rev() {
-            let entries = file.read(storage)?.entries;
+            let FileContent { entries, end, .. } = file.read(storage);
+            if end < file.end {
+                readable_from_ms = readable_from_ms.max(file.last_ms);
+            }
             let kept_count = if index == 0 { count_until(&entries, moment_ms) } else { 0 };
             for entry in entries[kept_count..].iter().rev() {
                 for stored in &entry.undos {
-                    let unknown = || io::Error::other(format!("{}: an entry needs a newer Cairn", file.name()));
-                    let undo = Undo::decode(stored).ok_or_else(unknown)?;
-                    flushed.extend(entry.has_keys.then(|| undo.name().clone()));
+                    // A later release may have written this undo.
+                    let Some(undo) = Undo::decode(stored) else {
+                        readable_from_ms = readable_from_ms.max(entry.time_ms);
+                        continue;
+                    };
+                    flushed.extend(entry.is_transaction.then(|| undo.name().clone()));
                     rollback.apply(undo);
                 }
             }
         }
-        Ok(Earlier { definitions: rollback.finish(), flushed })
+        Earlier { definitions: rollback.finish(), flushed, readable_from_ms }
     }
 
     /// Copies the entries that [`History::undo_after`] does not reverse. Does not sync the directory `into`.
     pub fn copy_until(&self, storage: &dyn Storage, moment_ms: u64, into: &dyn Storage) -> io::Result<()> {
         let (earlier, later) = self.split_at(moment_ms);
         for file in earlier.iter().chain(later.first()) {
-            let entries = file.read(storage)?.entries;
+            let entries = file.read(storage).entries;
             let bytes: Vec<u8> = entries[..count_until(&entries, moment_ms)].iter().flat_map(Entry::encode).collect();
             write_and_rename(into, &file.name(), &bytes)?;
         }

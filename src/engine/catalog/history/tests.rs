@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cairn_search::{Dictionary, Item};
 
 use super::*;
-use crate::base::clock;
 use crate::log::simulated_disk::SimulatedDisk;
 
 /// Returns a dictionary with the first `count` words. Four words fill a file.
@@ -35,7 +34,7 @@ fn history_of(count: u8) -> (HistoryWriter, SimulatedDisk) {
 /// Returns the number of words at a moment, or `None` if the history has a gap after it.
 fn restore(disk: &SimulatedDisk, count: u8, moment_ms: u64) -> Option<u64> {
     let (history, current) = (History::read(disk).unwrap(), definitions(count));
-    let found = history.undo_after(disk, moment_ms, &current).unwrap().definitions;
+    let found = history.undo_after(disk, moment_ms, &current).definitions;
     history.covers(moment_ms, &current).then(|| found.dictionary(b"").map_or(0, |found| found.words.len() as u64))
 }
 
@@ -90,8 +89,11 @@ fn each_loss_leaves_a_gap() {
         |disk, name| disk.open(name)?.write_at(b"damage", 1000),
     ];
     for lose in losses {
-        let disk = history_of(11).1;
+        let (running, disk) = history_of(11);
         lose(&disk, &file_of(&disk, 2)).unwrap();
+        let readable_from_ms =
+            |moment_ms| running.history.undo_after(&disk, moment_ms, &definitions(11)).readable_from_ms;
+        assert_eq!([85, 90].map(readable_from_ms), [90, 0]);
         assert_restores_from(&disk, 11, 90);
         // A start ends a gap after the last entry. On a full disk, the next change does.
         lose(&disk, &file_of(&disk, 3)).unwrap();
@@ -106,4 +108,20 @@ fn each_loss_leaves_a_gap() {
         add_word(&mut writer, 12, later_ms);
         assert_eq!([110, later_ms].map(|moment_ms| restore(&full, 12, moment_ms)), [None, Some(12)]);
     }
+}
+
+#[test]
+fn a_definition_from_an_earlier_cluster_replaces_none_of_the_present_one() {
+    let with_version = |count, unix_ms| {
+        let changes = definitions(count).items().map(|item| (item.name(), Some(item.clone()))).collect();
+        Definitions::default().with_new_versions(changes, unix_ms, 0)
+    };
+    let (foreign, mut cluster) = (with_version(1, 20), with_version(2, 10));
+    let (mut writer, disk) = history_of(0);
+    writer.append(&Entry::between(&foreign, &cluster, 30, false).unwrap()).unwrap();
+    let mut earlier = writer.history.undo_after(&disk, 25, &cluster);
+    earlier.prepare_for_cluster(&cluster);
+    assert_eq!(earlier.definitions.content_digest(), foreign.content_digest());
+    cluster.merge(&earlier.definitions);
+    assert_eq!(cluster.content_digest(), definitions(2).content_digest());
 }

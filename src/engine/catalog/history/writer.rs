@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_search::Definitions;
 
-use super::{Entry, FileInfo, History};
+use super::{Digests, Entry, FileInfo, History};
 use crate::base::clock;
 use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
 use crate::log::storage::{Storage, StorageFile};
@@ -18,8 +18,6 @@ pub struct HistoryWriter {
     pub history: History,
     /// The last file. `None` if the next entry needs a new file.
     file: Option<Arc<dyn StorageFile>>,
-    /// The time of the start, if it has found a gap that no entry follows yet.
-    open_gap_ms: u64,
 }
 
 impl HistoryWriter {
@@ -31,23 +29,23 @@ impl HistoryWriter {
         }
         let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
         let file = last.map(|last| storage.open(&last.name())).transpose()?;
-        let mut writer = HistoryWriter { storage: storage.clone(), history, file, open_gap_ms: 0 };
-        let digest = current.content_digest();
-        if !writer.history.leads_to(digest) {
-            writer.open_gap_ms = clock::unix_ms();
-            // On a full disk, the server must still start. Then the gap ends at the next change.
-            let _ = writer.append(&Entry::mark(writer.open_gap_ms, [digest; 2]));
+        let mut writer = HistoryWriter { storage: storage.clone(), history, file };
+        let mark = Entry::mark(clock::unix_ms(), Digests::unchanged(current));
+        if !writer.history.leads_to(mark.digests.before) {
+            writer.history.gap_ms = writer.history.gap_ms.max(mark.time_ms);
+            // On a full disk, the server must still start. Then the next change shows where the gap ends.
+            let _ = writer.append(&mark);
         }
         Ok(writer)
     }
 
     /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
     pub fn complete_from_ms(&self) -> u64 {
-        self.history.gap_ms.max(self.open_gap_ms)
+        self.history.gap_ms
     }
 
-    /// Begins a file with a mark that repeats the time and the digests of the last entry. So after a trim of the earlier
-    /// files, the history still covers the time since this entry.
+    /// Begins a file with a mark that repeats the time and the digests of the last entry. So after a trim of the
+    /// earlier files, the history still covers the time since this entry.
     fn begin_file(&mut self) -> io::Result<Arc<dyn StorageFile>> {
         let last = self.history.files.last().zip(self.history.last_digests);
         let mark = last.map(|(file, digests)| Entry::mark(file.last_ms, digests));
@@ -66,7 +64,7 @@ impl HistoryWriter {
         Ok((file, self.history.files.last().expect("there is a file").end))
     }
 
-    /// Takes the disk space for the next [`HistoryWriter::append`] of such an entry.
+    /// Reserves disk space, so that [`HistoryWriter::append`] of this entry needs none.
     pub fn reserve(&mut self, entry: &Entry) -> io::Result<()> {
         let (file, end) = self.place()?;
         let old_length = file.len()?;
