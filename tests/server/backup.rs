@@ -317,6 +317,11 @@ fn a_cluster_returns_to_the_moment_before_flushall() {
         nodes[replica].server.client().wait_for("DBSIZE", &nodes[primary].run("DBSIZE"));
     }
 
+    // A primary takes slots only after the bus has told it that its former primary is a replica.
+    wait_until("the primary knows its replica", || {
+        let replicas = nodes[2].run(&format!("CLUSTER REPLICAS {}", nodes[2].id()));
+        replicas.items().iter().map(Reply::text).any(|line| line.contains(" slave ") && line.contains(" connected"))
+    });
     cairn(&["cluster", "reshard", &nodes[2].address(), "--slots", "0-16383", "--to", &nodes[2].id()])
         .expect(0, "moved");
     backup(&directory.text("drained"), &nodes[2].server, &["--at", &before]).expect(2, "has lost its last slot");
