@@ -1,6 +1,6 @@
 //! Changes the catalog for a command. The command must hold all slots, and must itself tell the replicas.
 
-use cairn_search::{Definitions, Dictionary, Item};
+use cairn_search::{Definitions, Dictionary, Item, ItemName};
 
 use crate::base::{clock, random};
 use crate::engine::catalog::{CatalogError, CatalogStore};
@@ -43,6 +43,7 @@ pub(super) fn include_catalog(cx: &mut Cx<'_>) {
 
 /// Like [`change_catalog`], for the definitions of indexes. Also starts to build the new indexes.
 pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitions)) -> CommandResult {
+    let old = cx.engine().catalog.current();
     change_catalog(cx, |store| {
         store.update(|catalog| {
             change(&mut catalog.indexes);
@@ -50,6 +51,14 @@ pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitio
         })
     })?;
     cx.worker.engine.indexes.follow_catalog();
+    // An operator needs this time for a restore.
+    let new = cx.engine().catalog.current();
+    let mut dropped =
+        old.indexes.iter().filter(|it| !it.definition.is_temporary() && new.indexes.get(&it.name).is_none());
+    if let Some(first) = dropped.next() {
+        let others = if dropped.next().is_some() { " and others" } else { "" };
+        tracing::info!("Dropped {}{others}.", ItemName::Index(first.name.clone()));
+    }
     Ok(())
 }
 

@@ -32,7 +32,7 @@ pub struct RestoreStats {
     pub records: u64,
     /// Time of the last record, or 0 if there are none.
     pub last_ms: u64,
-    /// True if the history of the indexes may lack changes after the restored time.
+    /// True if the indexes can differ from those of the restored time.
     pub has_index_gap: bool,
 }
 
@@ -79,17 +79,17 @@ pub fn restore(
     new.activate().map(|()| RestoreStats { has_index_gap, ..stats })
 }
 
-/// Writes the current functions, and the indexes and their history as they were at `moment_ms`. Returns true if this
-/// history has a gap after that time.
+/// Writes the current functions, and the indexes and their history as they were at `moment_ms`. Returns true if the
+/// indexes can differ from those of that time.
 fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storage>) -> io::Result<bool> {
     let (mut items, mut current) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
     items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
     let history = History::read(offline_log.storage())?;
     let mut earlier = history.undo_after(offline_log.storage(), moment_ms, &current);
-    earlier.prepare_for_cluster(&current);
+    let is_whole = earlier.prepare_for_cluster(&current);
     history.copy_until(offline_log.storage(), moment_ms, &**into)?;
     catalog::file::write(items.iter().map(Vec::as_slice).chain(earlier.definitions.stored_forms()), into)?;
-    Ok(!history.covers(moment_ms, &current) || moment_ms < earlier.readable_from_ms)
+    Ok(!is_whole || !history.covers(moment_ms, &current) || moment_ms < earlier.readable_from_ms)
 }
 
 /// Returns for each slot the sequence number of the last record that is restored.

@@ -95,7 +95,7 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
         }
     );
     if restored.has_index_gap {
-        println!("The history of the indexes has a gap. They may include later changes.");
+        println!("The history of the indexes has a gap. They can differ from those of this time.");
     }
     match &offline_log.functions {
         Ok(_) if restored.has_index_gap => Ok(ToolStatus::Incomplete),

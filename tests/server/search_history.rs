@@ -59,8 +59,9 @@ fn a_restore_reverses_each_later_change() {
     let (earlier, address) = (moment(), format!("127.0.0.1:{}", server.port()));
     check(&mut client, LATER);
     let later = moment();
+    wait_until("the drop is logged", || server.log().contains("Dropped the index \"v1\"."));
     cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &earlier]).expect(0, "");
-    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "");
+    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "includes 2 indexes");
     assert_is_earlier(&server);
     drop(server);
     // The history stays, also in a restored directory.

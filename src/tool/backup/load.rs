@@ -89,6 +89,7 @@ pub fn run(
         counted(library_count, "function library", "function libraries"),
         counted(expired_count, "key", "keys")
     );
+    source.print_index_count();
     Ok(status)
 }
 

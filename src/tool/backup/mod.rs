@@ -80,6 +80,7 @@ pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, ToolError> {
             counted(source.key_count, "key", "keys"),
             counted(source.libraries.len(), "function library", "function libraries"),
         );
+        source.print_index_count();
     }
     Ok(status)
 }

@@ -79,6 +79,13 @@ impl Source {
         Ok(source)
     }
 
+    /// Prints nothing for a backup without indexes.
+    pub fn print_index_count(&self) {
+        if let count @ 1.. = self.indexes.iter().count() {
+            println!("The backup includes {}.", counted(count, "index", "indexes"));
+        }
+    }
+
     fn has_key(&self, key: &[u8]) -> bool {
         self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, key))
     }

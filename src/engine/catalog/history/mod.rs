@@ -17,7 +17,7 @@ mod writer;
 use std::collections::BTreeSet;
 use std::io;
 
-use cairn_search::{Definitions, ItemName, Rollback, Undo};
+use cairn_search::{Definitions, ItemName, Rollback, Undo, Version};
 
 pub(super) use self::entry::Entry;
 use self::entry::{Digests, FileContent};
@@ -65,24 +65,32 @@ pub struct History {
 /// The definitions of an earlier time.
 pub struct Earlier {
     pub definitions: Definitions,
-    /// The names that were changed later by a transaction. In a cluster with several shards, this is a flush.
+    /// The names whose next change was a transaction. In a cluster with several shards, this is a flush.
     flushed: BTreeSet<ItemName>,
     /// The Unix time from which all needed entries could be read, or 0.
     pub readable_from_ms: u64,
 }
 
 impl Earlier {
-    /// Sets the versions for a node that returns to its cluster with these definitions.
-    pub fn prepare_for_cluster(&mut self, current: &Definitions) {
-        // In one cluster, versions only rise. So a higher one is from an earlier cluster, and must not replace anything.
-        let is_foreign = |name| self.definitions.version(name) > Some(current.version(name).unwrap_or_default());
-        let foreign = self.definitions.changes().filter(|(name, _)| is_foreign(name));
-        self.definitions.apply(Vec::from_iter(foreign.map(|(name, item)| (name.clone(), item.cloned()))));
-        // A flush on this node has removed the indexes on all shards. They need new versions to return.
+    /// Prepares the definitions for a node that returns to its cluster. Returns false if it had to leave out an index or
+    /// a dictionary of an earlier cluster.
+    pub fn prepare_for_cluster(&mut self, current: &Definitions) -> bool {
+        if current.highest_version() == Version::default() {
+            return true;
+        }
+        // In one cluster, a name stays known and its version only rises.
+        let names = self.definitions.changes().map(|(name, _)| name);
+        let foreign =
+            Vec::from_iter(names.filter(|name| self.definitions.version(name) > current.version(name)).cloned());
+        let is_whole = foreign.iter().all(|name| self.definitions.item(name).is_none());
+        self.definitions.apply(foreign.into_iter().map(|name| (name, None)));
+        // A flush on this node has removed these names on all shards. They need new versions to return. If another change
+        // came first, this node may have lagged, and must not overrule the other shards.
         let is_removed = |name: &&ItemName| current.version(name).is_some() && current.item(name).is_none();
         let removed = self.flushed.iter().filter(is_removed).filter_map(|name| self.definitions.item(name));
         let changes = removed.map(|item| (item.name(), Some(item.clone()))).collect();
         self.definitions.merge(&current.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
+        is_whole
     }
 }
 
@@ -160,7 +168,11 @@ impl History {
                         readable_from_ms = readable_from_ms.max(entry.time_ms);
                         continue;
                     };
-                    flushed.extend(entry.is_transaction.then(|| undo.name().clone()));
+                    if entry.is_transaction {
+                        flushed.insert(undo.name().clone());
+                    } else {
+                        flushed.remove(undo.name());
+                    }
                     rollback.apply(undo);
                 }
             }

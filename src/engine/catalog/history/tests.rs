@@ -110,18 +110,30 @@ fn each_loss_leaves_a_gap() {
     }
 }
 
+fn with_version(count: u8, unix_ms: u64) -> Definitions {
+    let name = ItemName::Dictionary(vec![]);
+    let item = definitions(count).item(&name).cloned();
+    Definitions::default().with_new_versions(vec![(name, item)], unix_ms, 0)
+}
+
 #[test]
-fn a_definition_from_an_earlier_cluster_replaces_none_of_the_present_one() {
-    let with_version = |count, unix_ms| {
-        let changes = definitions(count).items().map(|item| (item.name(), Some(item.clone()))).collect();
-        Definitions::default().with_new_versions(changes, unix_ms, 0)
-    };
-    let (foreign, mut cluster) = (with_version(1, 20), with_version(2, 10));
+fn a_node_brings_no_definition_from_an_earlier_cluster() {
+    let ((mut writer, disk), foreign, current) = (history_of(0), with_version(1, 20), with_version(2, 10));
+    writer.append(&Entry::between(&foreign, &current, 30, false).unwrap()).unwrap();
+    let mut earlier = writer.history.undo_after(&disk, 25, &current);
+    assert!(!earlier.prepare_for_cluster(&current) && earlier.definitions.is_empty());
+}
+
+#[test]
+fn only_the_state_that_a_flush_has_removed_overrules_other_shards() {
+    let (stale, learned, flushed) = (with_version(1, 10), with_version(2, 20), with_version(0, 40));
     let (mut writer, disk) = history_of(0);
-    writer.append(&Entry::between(&foreign, &cluster, 30, false).unwrap()).unwrap();
-    let mut earlier = writer.history.undo_after(&disk, 25, &cluster);
-    earlier.prepare_for_cluster(&cluster);
-    assert_eq!(earlier.definitions.content_digest(), foreign.content_digest());
-    cluster.merge(&earlier.definitions);
-    assert_eq!(cluster.content_digest(), definitions(2).content_digest());
+    writer.append(&Entry::between(&stale, &learned, 30, false).unwrap()).unwrap();
+    writer.append(&Entry::between(&learned, &flushed, 40, true).unwrap()).unwrap();
+    for (moment_ms, mut other_shard) in [(25, learned.clone()), (35, flushed.clone())] {
+        let mut earlier = writer.history.undo_after(&disk, moment_ms, &flushed);
+        assert!(earlier.prepare_for_cluster(&flushed));
+        other_shard.merge(&earlier.definitions);
+        assert_eq!(other_shard.content_digest(), learned.content_digest());
+    }
 }
