@@ -25,6 +25,16 @@ use crate::log::slot_log_batch::SlotLogChange;
 use crate::log::storage::Storage;
 use crate::log::tablespace::{Tablespace, TablespaceVersion};
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestoredIndexes {
+    #[default]
+    Exact,
+    /// Their history has a gap, so they can differ from those of the restored time.
+    AfterGap,
+    /// They belong to a cluster that the node has left. They would change the indexes of its present cluster.
+    LeftOut,
+}
+
 /// Size of the restored data set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoreStats {
@@ -32,8 +42,7 @@ pub struct RestoreStats {
     pub records: u64,
     /// Time of the last record, or 0 if there are none.
     pub last_ms: u64,
-    /// True if the indexes can differ from those of the restored time.
-    pub has_index_gap: bool,
+    pub indexes: RestoredIndexes,
 }
 
 /// Returns the earliest time that can be restored, and the slot that determines it. Returns `None` if every time can be
@@ -72,24 +81,30 @@ pub fn restore(
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;
-    let has_index_gap = write_catalog(offline_log, moment_ms, storage)
+    let indexes = write_catalog(offline_log, moment_ms, storage)
         .map_err(|error| format!("the functions and indexes cannot be restored: {error}"))?;
     let stats = write_slots(offline_log, &last_sequences, storage.clone(), step)
         .map_err(|error| format!("{}: {error}", into.display()))?;
-    new.activate().map(|()| RestoreStats { has_index_gap, ..stats })
+    new.activate().map(|()| RestoreStats { indexes, ..stats })
 }
 
-/// Writes the current functions, and the indexes and their history as they were at `moment_ms`. Returns true if the
-/// indexes can differ from those of that time.
-fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storage>) -> io::Result<bool> {
+/// Writes the current functions, and the indexes and their history as they were at `moment_ms`.
+fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storage>) -> io::Result<RestoredIndexes> {
     let (mut items, mut current) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
     items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
     let history = History::read(offline_log.storage())?;
     let mut earlier = history.undo_after(offline_log.storage(), moment_ms, &current);
-    let is_whole = earlier.prepare_for_cluster(&current);
-    history.copy_until(offline_log.storage(), moment_ms, &**into)?;
+    let outcome = if earlier.has_left_cluster {
+        earlier.definitions = Definitions::default();
+        RestoredIndexes::LeftOut
+    } else {
+        earlier.renew_flushed(&current);
+        history.copy_until(offline_log.storage(), moment_ms, &**into)?;
+        let is_exact = history.covers(moment_ms, &current) && moment_ms >= earlier.readable_from_ms;
+        if is_exact { RestoredIndexes::Exact } else { RestoredIndexes::AfterGap }
+    };
     catalog::file::write(items.iter().map(Vec::as_slice).chain(earlier.definitions.stored_forms()), into)?;
-    Ok(!is_whole || !history.covers(moment_ms, &current) || moment_ms < earlier.readable_from_ms)
+    Ok(outcome)
 }
 
 /// Returns for each slot the sequence number of the last record that is restored.
@@ -251,7 +266,7 @@ mod tests {
         let offline_log = OfflineLog::open(&from, RecoveryMode::Check).unwrap();
         let mut steps = 0;
         let stats = restore(&offline_log, 550, &into, &mut |_| steps += 1).unwrap();
-        assert_eq!(stats, RestoreStats { slots: 2, records: 2, last_ms: 100, has_index_gap: false });
+        assert_eq!(stats, RestoreStats { slots: 2, records: 2, last_ms: 100, indexes: RestoredIndexes::Exact });
         assert_eq!(steps, 4);
         let made = OfflineLog::open(&into, RecoveryMode::Check).unwrap();
         assert_eq!([1, 2, 3, 4].map(|number| sequences(&made, number)), [vec![1], vec![], vec![], vec![1]]);
@@ -261,7 +276,7 @@ mod tests {
         assert_eq!(sequences(&OfflineLog::open(&into, RecoveryMode::Check).unwrap(), 1), [1]);
         fs::remove_dir_all(&into).unwrap();
         let all = restore(&offline_log, 900, &into, &mut |_| ()).unwrap();
-        assert_eq!(all, RestoreStats { slots: 4, records: 8, last_ms: 900, has_index_gap: false });
+        assert_eq!(all, RestoreStats { slots: 4, records: 8, last_ms: 900, indexes: RestoredIndexes::Exact });
         [from, into].iter().for_each(|path| fs::remove_dir_all(path).unwrap());
     }
 }

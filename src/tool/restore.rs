@@ -16,7 +16,7 @@ use crate::base::timestamp;
 use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory};
-use crate::persistence::restore;
+use crate::persistence::restore::{self, RestoredIndexes};
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 
@@ -94,11 +94,17 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
             last_ms => format!("last change at {}", timestamp::format(last_ms)),
         }
     );
-    if restored.has_index_gap {
-        println!("The history of the indexes has a gap. They can differ from those of this time.");
+    match restored.indexes {
+        RestoredIndexes::Exact => {}
+        RestoredIndexes::AfterGap => {
+            println!("The history of the indexes has a gap. The indexes can differ from those of this time.");
+        }
+        RestoredIndexes::LeftOut => println!(
+            "The indexes are left out, because the node has left their cluster. To get them, use cairn backup --at."
+        ),
     }
     match &offline_log.functions {
-        Ok(_) if restored.has_index_gap => Ok(ToolStatus::Incomplete),
+        Ok(_) if restored.indexes != RestoredIndexes::Exact => Ok(ToolStatus::Incomplete),
         Ok(_) => Ok(ToolStatus::Intact),
         Err(reason) => {
             println!("The functions are missing: {}", one_line(reason));

@@ -8,8 +8,8 @@ use crate::commands::redis_copies::{is_from_redis_primary, note_other_result, re
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
-/// Returns true if the write has succeeded on a primary, or on the Redis of an imported file. Such a write must not fail
-/// because this server has other samples. For example, Redis keeps fewer expired ones.
+/// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote. Such a write must not
+/// fail because this server has other samples. For example, Redis keeps fewer expired ones.
 pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
     // A rewind also loads a file, but Cairn has written it.
     let is_imported = cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn;

@@ -21,7 +21,7 @@ use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::file::{CatalogFile, Stage};
-use self::history::{Entry, HistoryWriter};
+use self::history::{Cause, Entry, HistoryWriter};
 use super::script::{Function, Library};
 use crate::base::clock;
 use crate::log::storage::Storage;
@@ -205,7 +205,7 @@ impl CatalogStore {
         };
         let mut set = (*self.current()).clone();
         let result = change(&mut set).map_err(CatalogError::Invalid)?;
-        let entry = Entry::between(&self.committed().indexes, &set.indexes, clock::unix_ms(), false);
+        let entry = Entry::between(&self.committed().indexes, &set.indexes, clock::unix_ms(), Cause::Command);
         if let Some(entry) = entry.filter(|_| file.stage() != Stage::CommitFailed) {
             // The commit of a transaction appends the entry, because only then the time of its records is known.
             let is_in_transaction = self.before_transaction.lock().is_some();

@@ -19,7 +19,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::file::{self, FILE_NAME, PENDING_FILE_NAME, Stage};
-use super::history::Entry;
+use super::history::{Cause, Entry};
 use super::{Catalog, CatalogStore, Files};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -72,7 +72,7 @@ impl CatalogStore {
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
                 let time_ms = first_record.map_or_else(clock::unix_ms, |first| first.time_ms);
                 let (old, new) = (self.committed(), self.current());
-                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, true)
+                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, Cause::Transaction)
                     && let Err(error) = history.append(&entry)
                 {
                     log.fail(&format!("writing the history of indexes: {error}"));

@@ -95,7 +95,7 @@ pub(super) fn copy(
             status = ToolStatus::Incomplete;
         }
         if has_index_gap {
-            println!("The history of the indexes on {} has a gap. They can differ from those of this time.", part.node);
+            println!("The history of the indexes on {} has a gap. The indexes can differ.", part.node);
             status = ToolStatus::Incomplete;
         }
         part.slots = shard.slots.without(&all_used).iter().chain(used.iter()).collect();

@@ -3,11 +3,11 @@
 //! ```text
 //! file   one payload as for FUNCTION DUMP for each entry, with the oldest first
 //! entry  a head; each `Undo`
-//! head   "#!change 1\n"; the Unix time in milliseconds, the digests before and after the change, and 1 for a
-//!        transaction, or else 0. Each number has 8 bytes, little-endian
+//! head   "#!change 1\n"; the Unix time in milliseconds; the digests before and after the change; the `Cause`.
+//!        Each number has 8 bytes, little-endian
 //! ```
 
-use cairn_search::{Decoder, Definitions, Encoder, Undo};
+use cairn_search::{Decoder, Definitions, Encoder, Undo, Version};
 
 use crate::engine::catalog::payload_file::{UNFINISHED, payloads};
 use crate::rdb::libraries;
@@ -28,32 +28,42 @@ impl Digests {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Command = 0,
+    /// This includes each flush.
+    Transaction = 1,
+    /// The node has forgotten the definitions of its cluster, as after CLUSTER RESET.
+    Reset = 2,
+}
+
 /// The change of one command or transaction.
 pub struct Entry {
     pub(super) time_ms: u64,
     pub(super) digests: Digests,
-    /// True if the change was committed as a transaction. This includes each flush.
-    pub(super) is_transaction: bool,
+    pub(super) cause: Cause,
     /// The stored form of each [`Undo`].
     pub(super) undos: Vec<Vec<u8>>,
 }
 
 impl Entry {
     /// Returns `None` if there is nothing to undo.
-    pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, is_transaction: bool) -> Option<Entry> {
+    pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, cause: Cause) -> Option<Entry> {
+        // Every other change in a cluster leaves the versions of the removed names.
+        let cause = if new.is_empty() && old.highest_version() != Version::default() { Cause::Reset } else { cause };
         let undos: Vec<Vec<u8>> = Undo::between(old, new).iter().map(Undo::encode).collect();
         let digests = || Digests { before: old.content_digest(), after: new.content_digest() };
-        (!undos.is_empty()).then(|| Entry { time_ms, digests: digests(), is_transaction, undos })
+        (!undos.is_empty()).then(|| Entry { time_ms, digests: digests(), cause, undos })
     }
 
     /// Returns a *mark*: an entry without undos. It shows which definitions existed at this time.
     pub(super) fn mark(time_ms: u64, digests: Digests) -> Entry {
-        Entry { time_ms, digests, is_transaction: false, undos: Vec::new() }
+        Entry { time_ms, digests, cause: Cause::Command, undos: Vec::new() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::default();
-        for number in [self.time_ms, self.digests.before, self.digests.after, self.is_transaction.into()] {
+        for number in [self.time_ms, self.digests.before, self.digests.after, self.cause as u64] {
             encoder.number(number);
         }
         let head = [HEAD_START, &encoder.finish()].concat();
@@ -62,14 +72,9 @@ impl Entry {
 
     fn decode(mut items: Vec<Vec<u8>>) -> Option<Entry> {
         let read = |head: &mut Decoder<'_>| Some([head.number()?, head.number()?, head.number()?, head.number()?]);
-        let [time_ms, before, after, is_transaction] =
-            Decoder::read_all(items.first()?.strip_prefix(HEAD_START)?, read)?;
-        Some(Entry {
-            time_ms,
-            digests: Digests { before, after },
-            is_transaction: is_transaction != 0,
-            undos: items.split_off(1),
-        })
+        let [time_ms, before, after, cause] = Decoder::read_all(items.first()?.strip_prefix(HEAD_START)?, read)?;
+        let cause = [Cause::Command, Cause::Transaction, Cause::Reset].into_iter().find(|it| *it as u64 == cause)?;
+        Some(Entry { time_ms, digests: Digests { before, after }, cause, undos: items.split_off(1) })
     }
 }
 

@@ -17,9 +17,9 @@ mod writer;
 use std::collections::BTreeSet;
 use std::io;
 
-use cairn_search::{Definitions, ItemName, Rollback, Undo, Version};
+use cairn_search::{Definitions, ItemName, Rollback, Undo};
 
-pub(super) use self::entry::Entry;
+pub(super) use self::entry::{Cause, Entry};
 use self::entry::{Digests, FileContent};
 pub(super) use self::writer::HistoryWriter;
 use super::payload_file::{read_all, write_and_rename};
@@ -67,30 +67,20 @@ pub struct Earlier {
     pub definitions: Definitions,
     /// The names whose next change was a transaction. In a cluster with several shards, this is a flush.
     flushed: BTreeSet<ItemName>,
+    /// True if the node has left the cluster of these definitions since then.
+    pub has_left_cluster: bool,
     /// The Unix time from which all needed entries could be read, or 0.
     pub readable_from_ms: u64,
 }
 
 impl Earlier {
-    /// Prepares the definitions for a node that returns to its cluster. Returns false if it had to leave out an index or
-    /// a dictionary of an earlier cluster.
-    pub fn prepare_for_cluster(&mut self, current: &Definitions) -> bool {
-        if current.highest_version() == Version::default() {
-            return true;
-        }
-        // In one cluster, a name stays known and its version only rises.
-        let names = self.definitions.changes().map(|(name, _)| name);
-        let foreign =
-            Vec::from_iter(names.filter(|name| self.definitions.version(name) > current.version(name)).cloned());
-        let is_whole = foreign.iter().all(|name| self.definitions.item(name).is_none());
-        self.definitions.apply(foreign.into_iter().map(|name| (name, None)));
-        // A flush on this node has removed these names on all shards. They need new versions to return. If another change
-        // came first, this node may have lagged, and must not overrule the other shards.
+    /// In a cluster, a flush on this node has removed indexes on all shards. Gives them new versions, so that they return.
+    /// If another change came before the flush, this node may have lagged, and must not overrule the other shards.
+    pub fn renew_flushed(&mut self, current: &Definitions) {
         let is_removed = |name: &&ItemName| current.version(name).is_some() && current.item(name).is_none();
         let removed = self.flushed.iter().filter(is_removed).filter_map(|name| self.definitions.item(name));
         let changes = removed.map(|item| (item.name(), Some(item.clone()))).collect();
         self.definitions.merge(&current.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)));
-        is_whole
     }
 }
 
@@ -155,6 +145,7 @@ impl History {
     /// Reverses the first entry after the Unix time `moment_ms`, and all entries that follow it.
     pub fn undo_after(&self, storage: &dyn Storage, moment_ms: u64, current: &Definitions) -> Earlier {
         let (mut rollback, mut flushed, mut readable_from_ms) = (Rollback::new(current), BTreeSet::new(), 0);
+        let mut has_left_cluster = false;
         for (index, file) in self.split_at(moment_ms).1.iter().enumerate().rev() {
             let FileContent { entries, end, .. } = file.read(storage);
             if end < file.end {
@@ -162,13 +153,14 @@ impl History {
             }
             let kept_count = if index == 0 { count_until(&entries, moment_ms) } else { 0 };
             for entry in entries[kept_count..].iter().rev() {
+                has_left_cluster |= entry.cause == Cause::Reset;
                 for stored in &entry.undos {
                     // A later release may have written this undo.
                     let Some(undo) = Undo::decode(stored) else {
                         readable_from_ms = readable_from_ms.max(entry.time_ms);
                         continue;
                     };
-                    if entry.is_transaction {
+                    if entry.cause == Cause::Transaction {
                         flushed.insert(undo.name().clone());
                     } else {
                         flushed.remove(undo.name());
@@ -177,7 +169,7 @@ impl History {
                 }
             }
         }
-        Earlier { definitions: rollback.finish(), flushed, readable_from_ms }
+        Earlier { definitions: rollback.finish(), flushed, has_left_cluster, readable_from_ms }
     }
 
     /// Copies the entries that [`History::undo_after`] does not reverse. Does not sync the directory `into`.

@@ -20,7 +20,9 @@ fn open(disk: &SimulatedDisk, count: u8) -> HistoryWriter {
 }
 
 fn add_word(writer: &mut HistoryWriter, number: u8, time_ms: u64) {
-    writer.append(&Entry::between(&definitions(number - 1), &definitions(number), time_ms, false).unwrap()).unwrap();
+    writer
+        .append(&Entry::between(&definitions(number - 1), &definitions(number), time_ms, Cause::Command).unwrap())
+        .unwrap();
 }
 
 /// Returns a history that has added word number `n` at the time `10 * n`. Its first file has five entries.
@@ -117,22 +119,14 @@ fn with_version(count: u8, unix_ms: u64) -> Definitions {
 }
 
 #[test]
-fn a_node_brings_no_definition_from_an_earlier_cluster() {
-    let ((mut writer, disk), foreign, current) = (history_of(0), with_version(1, 20), with_version(2, 10));
-    writer.append(&Entry::between(&foreign, &current, 30, false).unwrap()).unwrap();
-    let mut earlier = writer.history.undo_after(&disk, 25, &current);
-    assert!(!earlier.prepare_for_cluster(&current) && earlier.definitions.is_empty());
-}
-
-#[test]
 fn only_the_state_that_a_flush_has_removed_overrules_other_shards() {
     let (stale, learned, flushed) = (with_version(1, 10), with_version(2, 20), with_version(0, 40));
     let (mut writer, disk) = history_of(0);
-    writer.append(&Entry::between(&stale, &learned, 30, false).unwrap()).unwrap();
-    writer.append(&Entry::between(&learned, &flushed, 40, true).unwrap()).unwrap();
+    writer.append(&Entry::between(&stale, &learned, 30, Cause::Command).unwrap()).unwrap();
+    writer.append(&Entry::between(&learned, &flushed, 40, Cause::Transaction).unwrap()).unwrap();
     for (moment_ms, mut other_shard) in [(25, learned.clone()), (35, flushed.clone())] {
         let mut earlier = writer.history.undo_after(&disk, moment_ms, &flushed);
-        assert!(earlier.prepare_for_cluster(&flushed));
+        earlier.renew_flushed(&flushed);
         other_shard.merge(&earlier.definitions);
         assert_eq!(other_shard.content_digest(), learned.content_digest());
     }
