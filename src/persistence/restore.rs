@@ -31,7 +31,7 @@ pub enum RestoredIndexes {
     Exact,
     /// Their history has a gap, so they can differ from those of the restored time.
     AfterGap,
-    /// They belong to a cluster that the node has left. They would change the indexes of its present cluster.
+    /// CLUSTER RESET has run later. So they could change the indexes of another cluster.
     LeftOut,
 }
 
@@ -94,9 +94,9 @@ fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storag
     items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
     let history = History::read(offline_log.storage())?;
     let mut earlier = history.undo_after(offline_log.storage(), moment_ms, &current);
-    let outcome = if earlier.has_left_cluster {
-        earlier.definitions = Definitions::default();
-        RestoredIndexes::LeftOut
+    let outcome = if earlier.was_reset {
+        let has_items = std::mem::take(&mut earlier.definitions).items().next().is_some();
+        if has_items { RestoredIndexes::LeftOut } else { RestoredIndexes::Exact }
     } else {
         earlier.renew_flushed(&current);
         history.copy_until(offline_log.storage(), moment_ms, &**into)?;

@@ -99,9 +99,9 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
         RestoredIndexes::AfterGap => {
             println!("The history of the indexes has a gap. The indexes can differ from those of this time.");
         }
-        RestoredIndexes::LeftOut => println!(
-            "The indexes are left out, because the node has left their cluster. To get them, use cairn backup --at."
-        ),
+        RestoredIndexes::LeftOut => {
+            println!("The indexes and dictionaries are left out, because CLUSTER RESET ran after this time.")
+        }
     }
     match &offline_log.functions {
         Ok(_) if restored.indexes != RestoredIndexes::Exact => Ok(ToolStatus::Incomplete),

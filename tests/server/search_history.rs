@@ -166,17 +166,19 @@ fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() 
 
 #[test]
 fn only_a_backup_has_the_indexes_of_an_earlier_cluster() {
-    let (mut nodes, directory) = (start_cluster_with("c", 1, &["--log-retention", "3600"]), Directory::new());
-    check(&mut nodes[0].server.client(), EARLIER);
-    let (earlier, log) = (moment(), nodes[0].directory.path("cairn-log"));
-    check(&mut nodes[0].server.client(), "FLUSHALL\nCLUSTER RESET HARD\nCLUSTER ADDSLOTSRANGE 0 16383");
-    nodes[0].server.kill();
-    cairn(&["restore", log.to_str().unwrap(), "--to", &earlier, "--into", &directory.text("copy")])
-        .expect(1, "The indexes are left out");
-    check(&mut directory.serve("copy", &[]).client(), "FT._LIST => []");
-    nodes[0].restart();
-    cairn(&["backup", &directory.text("backup"), "--server", &nodes[0].address(), "--at", &earlier, "--verify"])
-        .expect(1, "includes 2 indexes");
+    for reset in ["CLUSTER RESET HARD", "MULTI\nFLUSHALL\nCLUSTER RESET HARD\nEXEC"] {
+        let (mut nodes, directory) = (start_cluster_with("c", 1, &["--log-retention", "3600"]), Directory::new());
+        check(&mut nodes[0].server.client(), EARLIER);
+        let (earlier, log) = (moment(), nodes[0].directory.path("cairn-log"));
+        check(&mut nodes[0].server.client(), &format!("{reset}\nCLUSTER ADDSLOTSRANGE 0 16383"));
+        nodes[0].server.kill();
+        cairn(&["restore", log.to_str().unwrap(), "--to", &earlier, "--into", &directory.text("copy")])
+            .expect(1, "CLUSTER RESET ran after this time");
+        check(&mut directory.serve("copy", &[]).client(), "FT._LIST => []");
+        nodes[0].restart();
+        cairn(&["backup", &directory.text("backup"), "--server", &nodes[0].address(), "--at", &earlier, "--verify"])
+            .expect(1, "includes 2 indexes");
+    }
 }
 
 #[test]

@@ -132,6 +132,7 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         // Otherwise this node would change the indexes of its next cluster.
         change_indexes(cx, |indexes| *indexes = Definitions::default())?;
     }
+    cx.engine().catalog.note_reset();
     administer(cx, |state| {
         state.reset(is_hard);
         Ok(())

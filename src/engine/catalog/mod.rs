@@ -120,6 +120,8 @@ impl fmt::Display for CatalogError {
 struct Files {
     catalog: CatalogFile,
     history: HistoryWriter,
+    /// The cause for the entry of the running transaction.
+    transaction_cause: Cause,
 }
 
 #[derive(Default)]
@@ -155,6 +157,20 @@ impl CatalogStore {
     /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
     pub fn history_from_ms(&self) -> u64 {
         self.history_from_ms.load(Ordering::Relaxed)
+    }
+
+    /// Records a CLUSTER RESET in the history. Then a restored directory does not get the indexes of the old cluster.
+    pub fn note_reset(&self) {
+        let Some(files) = &mut *self.files.lock() else { return };
+        match files.catalog.stage() {
+            Stage::Written => files.transaction_cause = Cause::Reset,
+            Stage::CommitFailed => {}
+            Stage::Idle | Stage::Begun => {
+                if let Err(error) = files.history.append_reset(&self.current().indexes) {
+                    tracing::warn!("The history of the indexes lacks this CLUSTER RESET: {error}");
+                }
+            }
+        }
     }
 
     /// See [`HistoryWriter::old_bytes`].
@@ -200,7 +216,7 @@ impl CatalogStore {
     /// file, the change becomes visible only when it is in this file, or in the pending file of a transaction.
     pub fn update<R>(&self, change: impl FnOnce(&mut Catalog) -> Result<R, String>) -> Result<R, CatalogError> {
         let mut files = self.files.lock();
-        let Some(Files { catalog: file, history }) = &mut *files else {
+        let Some(Files { catalog: file, history, .. }) = &mut *files else {
             return change(Arc::make_mut(&mut self.current.write())).map_err(CatalogError::Invalid);
         };
         let mut set = (*self.current()).clone();
@@ -232,7 +248,7 @@ impl CatalogStore {
         let history = HistoryWriter::open(storage, &current.indexes).map_err(CatalogError::Write)?;
         let catalog = CatalogFile::create(storage, &current).map_err(CatalogError::Write)?;
         self.history_from_ms.store(history.complete_from_ms(), Ordering::Relaxed);
-        *files = Some(Files { catalog, history });
+        *files = Some(Files { catalog, history, transaction_cause: Cause::Transaction });
         Ok(())
     }
 

@@ -36,7 +36,10 @@ impl CatalogStore {
     /// [`CatalogStore::commit`] or [`CatalogStore::undo`].
     pub fn begin(&self) {
         let mut files = self.files.lock();
-        self.before_transaction.lock().get_or_insert_with(|| self.current());
+        self.before_transaction.lock().get_or_insert_with(|| {
+            files.iter_mut().for_each(|files| files.transaction_cause = Cause::Transaction);
+            self.current()
+        });
         files.iter_mut().for_each(|files| files.catalog.begin());
     }
 
@@ -68,11 +71,11 @@ impl CatalogStore {
     ) -> Result<(), JournalError> {
         let mut files = self.files.lock();
         let outcome = match &mut *files {
-            Some(Files { catalog: file, history }) if file.stage() == Stage::Written => {
+            Some(Files { catalog: file, history, transaction_cause }) if file.stage() == Stage::Written => {
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
                 let time_ms = first_record.map_or_else(clock::unix_ms, |first| first.time_ms);
                 let (old, new) = (self.committed(), self.current());
-                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, Cause::Transaction)
+                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, *transaction_cause)
                     && let Err(error) = history.append(&entry)
                 {
                     log.fail(&format!("writing the history of indexes: {error}"));

@@ -7,7 +7,7 @@
 //!        Each number has 8 bytes, little-endian
 //! ```
 
-use cairn_search::{Decoder, Definitions, Encoder, Undo, Version};
+use cairn_search::{Decoder, Definitions, Encoder, Undo};
 
 use crate::engine::catalog::payload_file::{UNFINISHED, payloads};
 use crate::rdb::libraries;
@@ -33,7 +33,7 @@ pub enum Cause {
     Command = 0,
     /// This includes each flush.
     Transaction = 1,
-    /// The node has forgotten the definitions of its cluster, as after CLUSTER RESET.
+    /// CLUSTER RESET, or a transaction with this command.
     Reset = 2,
 }
 
@@ -49,8 +49,6 @@ pub struct Entry {
 impl Entry {
     /// Returns `None` if there is nothing to undo.
     pub fn between(old: &Definitions, new: &Definitions, time_ms: u64, cause: Cause) -> Option<Entry> {
-        // Every other change in a cluster leaves the versions of the removed names.
-        let cause = if new.is_empty() && old.highest_version() != Version::default() { Cause::Reset } else { cause };
         let undos: Vec<Vec<u8>> = Undo::between(old, new).iter().map(Undo::encode).collect();
         let digests = || Digests { before: old.content_digest(), after: new.content_digest() };
         (!undos.is_empty()).then(|| Entry { time_ms, digests: digests(), cause, undos })

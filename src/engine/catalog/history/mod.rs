@@ -67,15 +67,15 @@ pub struct Earlier {
     pub definitions: Definitions,
     /// The names whose next change was a transaction. In a cluster with several shards, this is a flush.
     flushed: BTreeSet<ItemName>,
-    /// True if the node has left the cluster of these definitions since then.
-    pub has_left_cluster: bool,
+    /// True if CLUSTER RESET has run since then.
+    pub was_reset: bool,
     /// The Unix time from which all needed entries could be read, or 0.
     pub readable_from_ms: u64,
 }
 
 impl Earlier {
-    /// In a cluster, a flush on this node has removed indexes on all shards. Gives them new versions, so that they return.
-    /// If another change came before the flush, this node may have lagged, and must not overrule the other shards.
+    /// Gives new versions to the items that a flush on this node has removed, so that they return on all shards. If
+    /// another change came before the flush, this node may have lagged, and must not overrule the other shards.
     pub fn renew_flushed(&mut self, current: &Definitions) {
         let is_removed = |name: &&ItemName| current.version(name).is_some() && current.item(name).is_none();
         let removed = self.flushed.iter().filter(is_removed).filter_map(|name| self.definitions.item(name));
@@ -145,7 +145,7 @@ impl History {
     /// Reverses the first entry after the Unix time `moment_ms`, and all entries that follow it.
     pub fn undo_after(&self, storage: &dyn Storage, moment_ms: u64, current: &Definitions) -> Earlier {
         let (mut rollback, mut flushed, mut readable_from_ms) = (Rollback::new(current), BTreeSet::new(), 0);
-        let mut has_left_cluster = false;
+        let mut was_reset = false;
         for (index, file) in self.split_at(moment_ms).1.iter().enumerate().rev() {
             let FileContent { entries, end, .. } = file.read(storage);
             if end < file.end {
@@ -153,7 +153,7 @@ impl History {
             }
             let kept_count = if index == 0 { count_until(&entries, moment_ms) } else { 0 };
             for entry in entries[kept_count..].iter().rev() {
-                has_left_cluster |= entry.cause == Cause::Reset;
+                was_reset |= entry.cause == Cause::Reset;
                 for stored in &entry.undos {
                     // A later release may have written this undo.
                     let Some(undo) = Undo::decode(stored) else {
@@ -169,7 +169,7 @@ impl History {
                 }
             }
         }
-        Earlier { definitions: rollback.finish(), flushed, has_left_cluster, readable_from_ms }
+        Earlier { definitions: rollback.finish(), flushed, was_reset, readable_from_ms }
     }
 
     /// Copies the entries that [`History::undo_after`] does not reverse. Does not sync the directory `into`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_search::Definitions;
 
-use super::{Digests, Entry, FileInfo, History};
+use super::{Cause, Digests, Entry, FileInfo, History};
 use crate::base::clock;
 use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
 use crate::log::storage::{Storage, StorageFile};
@@ -84,6 +84,14 @@ impl HistoryWriter {
             self.file = None;
         }
         Ok(())
+    }
+
+    /// Records a CLUSTER RESET. Does nothing if there have never been indexes.
+    pub fn append_reset(&mut self, current: &Definitions) -> io::Result<()> {
+        if self.history.files.is_empty() {
+            return Ok(());
+        }
+        self.append(&Entry { cause: Cause::Reset, ..Entry::mark(clock::unix_ms(), Digests::unchanged(current)) })
     }
 
     /// Returns the files that have only entries before the Unix time `keep_from_ms`. Leaves out the last file.
