@@ -165,6 +165,7 @@ fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() 
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn only_a_backup_has_the_indexes_of_an_earlier_cluster() {
     for reset in ["CLUSTER RESET HARD", "MULTI\nFLUSHALL\nCLUSTER RESET HARD\nEXEC"] {
         let (mut nodes, directory) = (start_cluster_with("c", 1, &["--log-retention", "3600"]), Directory::new());

@@ -425,6 +425,7 @@ fn an_import_keeps_the_writes_that_redis_has_accepted() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_replica_with_other_samples_takes_a_full_sync() {
     let (primary, replica) = (Server::start(), Server::start_with(&["--replica-read-only", "no"]));
     check(&mut primary.client(), "TS.ADD a 1 1");
