@@ -51,7 +51,7 @@ pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitio
         })
     })?;
     cx.worker.engine.indexes.follow_catalog();
-    // An operator needs this time for a restore.
+    // Log the drop, so that an operator can choose the time for a restore.
     let new = cx.engine().catalog.current();
     let mut dropped =
         old.indexes.iter().filter(|it| !it.definition.is_temporary() && new.indexes.get(&it.name).is_none());

@@ -31,7 +31,7 @@ pub enum RestoredIndexes {
     Exact,
     /// Their history has a gap, so they can differ from those of the restored time.
     AfterGap,
-    /// CLUSTER RESET has run later. So they could change the indexes of another cluster.
+    /// CLUSTER RESET ran after the restored time. The old indexes could replace those of the new cluster.
     LeftOut,
 }
 

@@ -107,7 +107,7 @@ impl Series {
         result
     }
 
-    /// Returns the error that the retention or the duplicate policy has for this sample.
+    /// Returns the error if the retention or the duplicate policy would refuse this sample.
     pub fn refusal(&self, sample: Sample, policy: DuplicatePolicy) -> Option<Error> {
         if sample.timestamp < self.samples.floor() {
             return Some(Error::Expired);

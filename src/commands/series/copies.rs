@@ -1,4 +1,4 @@
-//! Finds the writes of samples that can have another result in Redis.
+//! Handles writes to a series whose result can differ between this server and another one.
 
 use cairn_json::Dialect;
 use cairn_series::Series;
@@ -11,7 +11,7 @@ use crate::resp::ReplyError;
 /// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote. Such a write must not
 /// fail because this server has other samples. For example, Redis keeps fewer expired ones.
 pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
-    // A rewind also loads a file, but Cairn has written it.
+    // A rewind also sets `is_loading_file`. But its commands come from Cairn, so it is no import.
     let is_imported = cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn;
     cx.session.relay_buffer.is_some() || (is_imported && !cx.session.in_script)
 }

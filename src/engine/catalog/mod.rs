@@ -140,8 +140,8 @@ impl CatalogStore {
         self.current.read().clone()
     }
 
-    /// Returns the current functions, and the indexes of the Unix time `moment_ms`. Before
-    /// [`CatalogStore::history_from_ms`], these indexes can have later changes.
+    /// Returns the current functions, and the indexes of the Unix time `moment_ms`. If this time is before
+    /// [`CatalogStore::history_from_ms`], the indexes can include later changes.
     pub fn for_moment(&self, moment_ms: u64) -> io::Result<Catalog> {
         let (mut catalog, storage, history) = {
             let files = self.files.lock();
@@ -154,7 +154,7 @@ impl CatalogStore {
         Ok(catalog)
     }
 
-    /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
+    /// Returns the Unix time at which the complete part of the history begins. Returns 0 if there is no gap.
     pub fn history_from_ms(&self) -> u64 {
         self.history_from_ms.load(Ordering::Relaxed)
     }

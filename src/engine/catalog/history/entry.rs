@@ -1,7 +1,7 @@
 //! The stored form of a file of the history.
 //!
 //! ```text
-//! file   one payload as for FUNCTION DUMP for each entry, with the oldest first
+//! file   the entries, oldest first. Each entry is one payload in the format of FUNCTION DUMP
 //! entry  a head; each `Undo`
 //! head   "#!change 1\n"; the Unix time in milliseconds; the digests before and after the change; the `Cause`.
 //!        Each number has 8 bytes, little-endian
@@ -31,7 +31,7 @@ impl Digests {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Command = 0,
-    /// This includes each flush.
+    /// A transaction or a script. A flush also runs as a transaction.
     Transaction = 1,
     /// CLUSTER RESET, or a transaction with this command.
     Reset = 2,

@@ -65,11 +65,12 @@ pub struct History {
 /// The definitions of an earlier time.
 pub struct Earlier {
     pub definitions: Definitions,
-    /// The names whose next change was a transaction. In a cluster with several shards, this is a flush.
+    /// The names that were first changed by a transaction after this time. In a cluster with several shards, the only
+    /// transaction that can change them is a flush.
     flushed: BTreeSet<ItemName>,
     /// True if CLUSTER RESET has run since then.
     pub was_reset: bool,
-    /// The Unix time from which all needed entries could be read, or 0.
+    /// The Unix time of the newest entry that could not be read, or 0 if all entries could be read.
     pub readable_from_ms: u64,
 }
 
@@ -111,7 +112,7 @@ impl History {
     }
 
     fn add_file(&mut self, file: FileInfo) {
-        // The digests do not show missing files whose changes cancel each other out.
+        // A missing file is always a gap. The digests can still match, for example after a create and a drop.
         if file.number != self.next_number() {
             self.last_digests = None;
         }

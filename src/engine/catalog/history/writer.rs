@@ -21,7 +21,7 @@ pub struct HistoryWriter {
 }
 
 impl HistoryWriter {
-    /// `current` has the definitions of the same directory.
+    /// Reads the history, and records a gap if it does not end at the `current` definitions.
     pub fn open(storage: &Arc<dyn Storage>, current: &Definitions) -> io::Result<HistoryWriter> {
         let history = History::read(&**storage)?;
         for name in &history.damaged_names {
@@ -39,7 +39,7 @@ impl HistoryWriter {
         Ok(writer)
     }
 
-    /// Returns the Unix time from which the history has all changes, or 0 if it has them for every time.
+    /// Returns the Unix time at which the complete part of the history begins. Returns 0 if there is no gap.
     pub fn complete_from_ms(&self) -> u64 {
         self.history.gap_ms
     }
@@ -94,7 +94,7 @@ impl HistoryWriter {
         self.append(&Entry { cause: Cause::Reset, ..Entry::mark(clock::unix_ms(), Digests::unchanged(current)) })
     }
 
-    /// Returns the files that have only entries before the Unix time `keep_from_ms`. Leaves out the last file.
+    /// Returns the files whose entries are all older than the Unix time `keep_from_ms`. Leaves out the last file.
     fn old_files(&self, keep_from_ms: u64) -> &[FileInfo] {
         let closed = self.history.files.split_last().map_or(&[][..], |(_, closed)| closed);
         &closed[..closed.iter().take_while(|file| file.last_ms < keep_from_ms).count()]
@@ -105,10 +105,10 @@ impl HistoryWriter {
         self.old_files(keep_from_ms).iter().map(|file| file.end).sum()
     }
 
-    /// Removes the full files that have only entries before the Unix time `keep_from_ms`.
+    /// Removes the full files whose entries are all older than the Unix time `keep_from_ms`.
     pub fn trim(&mut self, keep_from_ms: u64) -> io::Result<()> {
         self.remove_old_files(keep_from_ms)?;
-        // The last file can only go after a new one has begun, which needs disk space.
+        // The last file can only be removed after a new file exists. Creating it needs disk space.
         if self.file.is_none() && !self.history.files.is_empty() {
             self.begin_file()?;
         }
@@ -117,7 +117,7 @@ impl HistoryWriter {
 
     fn remove_old_files(&mut self, keep_from_ms: u64) -> io::Result<()> {
         let count = self.old_files(keep_from_ms).len();
-        // After an error, the other files stay until a trim after the next start.
+        // After an error, the remaining files stay on the disk. The next start finds them again.
         self.history.files.drain(..count).try_for_each(|file| {
             self.history.gap_ms = self.history.gap_ms.max(file.last_ms);
             self.storage.remove(&file.name())
