@@ -43,6 +43,7 @@ fn each_family_answers_its_questions() {
         TDIGEST.TRIMMED_MEAN both 0.25 0.75       => "5"
         TDIGEST.MERGE both 2 ms                   => contains "wrong number"
         CMS.MERGE hits 0 hits                     => contains "must be positive"
+        CF.RESERVE last 100 x EXPANSION           => contains "parse EXPANSION"
         BF.ADD ms a                               => contains "WRONGTYPE"
         BF.EXISTS ms a                            => :0
         SKETCH._LOAD x TopK-TYPE junk             => -ERR received bad data

@@ -54,7 +54,10 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     parse_i64(args[2]).ok_or(ReplyError::new(BAD_CAPACITY))?;
     // As in Redis, an option can be at any position, and only its first value counts.
-    let value_of = |name| options.windows(2).find(|pair| is_word(pair[0], name)).map(|pair| pair[1]);
+    let value_of = |name| {
+        let position = options.iter().position(|word| is_word(word, name))?;
+        Some(options.get(position + 1).copied().unwrap_or_default())
+    };
     if let Some(value) = value_of("MAXITERATIONS") {
         let errors = ["Couldn't parse MAXITERATIONS", "MAXITERATIONS: value must be in the range [1, 65535]"];
         settings.iterations = parse_in(value, 1..=u16::MAX.into(), errors)? as u16;

@@ -86,10 +86,13 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     while let Some(option) = options.split_off_first() {
         if is_word(option, "COMPRESSION") && compression.is_none() {
             compression = Some(parse_compression(cx, options.split_off_first().ok_or_else(|| wrong_arity(args))?)?);
+        } else if is_word(option, "COMPRESSION") && options.first().is_some_and(|text| parse_number(text).is_some()) {
+            // As in Redis, only the first value counts.
+            options = &options[1..];
         } else if is_word(option, "OVERRIDE") {
             old = None;
         } else if !is_final(cx) {
-            // A primary with Redis passes on unknown and repeated words beside a known option.
+            // A primary with Redis passes on unknown words beside a known option.
             return Err(WRONG_KEYWORD);
         }
     }
