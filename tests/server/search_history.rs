@@ -167,7 +167,11 @@ fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn only_a_backup_has_the_indexes_of_an_earlier_cluster() {
-    for reset in ["CLUSTER RESET HARD", "MULTI\nFLUSHALL\nCLUSTER RESET HARD\nEXEC"] {
+    for reset in [
+        "CLUSTER RESET HARD",
+        "MULTI\nFLUSHALL\nCLUSTER RESET HARD\nEXEC",
+        "FLUSHALL\nMULTI\nFUNCTION FLUSH\nCLUSTER RESET HARD\nEXEC",
+    ] {
         let (mut nodes, directory) = (start_cluster_with("c", 1, &["--log-retention", "3600"]), Directory::new());
         check(&mut nodes[0].server.client(), EARLIER);
         let (earlier, log) = (moment(), nodes[0].directory.path("cairn-log"));

@@ -75,9 +75,12 @@ impl CatalogStore {
                 // Use the time of the records, so that a restore brings back the keys and their indexes together.
                 let time_ms = first_record.map_or_else(clock::unix_ms, |first| first.time_ms);
                 let (old, new) = (self.committed(), self.current());
-                if let Some(entry) = Entry::between(&old.indexes, &new.indexes, time_ms, *transaction_cause)
-                    && let Err(error) = history.append(&entry)
-                {
+                let appended = match Entry::between(&old.indexes, &new.indexes, time_ms, *transaction_cause) {
+                    Some(entry) => history.append(&entry),
+                    None if *transaction_cause == Cause::Reset => history.append_reset(&new.indexes),
+                    None => Ok(()),
+                };
+                if let Err(error) = appended {
                     log.fail(&format!("writing the history of indexes: {error}"));
                 }
                 let outcome = store_with_records(&*file.storage, log, first_record, append);
