@@ -44,7 +44,7 @@ fn with_part(part: &[u8]) -> Result<Series, Error> {
 
 fn check(mut series: Series) {
     let newest = series.newest().map_or(0, |newest| newest.timestamp);
-    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX] {
+    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX, u64::MAX] {
         let _ = series.write_and_trim(b"key", |it| it.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Sum));
     }
     let _ = series.delete(newest, TIMESTAMP_MAX);

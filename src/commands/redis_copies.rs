@@ -8,8 +8,14 @@ use crate::execution::replication::copy_check::{before_propagation, note_failure
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
 
-pub(super) fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
+fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
     cx.session.relay_buffer.is_some() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
+}
+
+/// Returns true if the command comes from an append-only file of Redis.
+pub(super) fn is_imported(cx: &Cx<'_>) -> bool {
+    // A rewind also sets `is_loading_file`, but its commands come from Cairn.
+    cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn
 }
 
 /// Records a failure, which this replica or the import handles after the request.
@@ -19,10 +25,13 @@ pub(super) fn report(cx: &mut Cx<'_>, error: &ReplyError) {
 }
 
 /// Causes a full sync for each replica with Redis, and for this server if the write comes from a primary with Redis.
-pub(super) fn note_other_result(cx: &mut Cx<'_>) {
+/// An import reports the key.
+pub(super) fn note_other_result(cx: &mut Cx<'_>, key: &[u8]) {
     cx.engine().on_newer_write(Feature::OwnWrites);
     if is_from_redis_primary(cx) {
         report(cx, &cairn_json::Error::OtherMeaning.into());
+    } else if is_imported(cx) {
+        cx.session.inexact_keys.push(key.to_vec());
     }
 }
 
@@ -30,6 +39,6 @@ pub(super) fn note_other_result(cx: &mut Cx<'_>) {
 #[inline]
 pub(super) fn note_key_like_option(cx: &mut Cx<'_>, key: &[u8], options: &[&str]) {
     if options.iter().any(|option| is_word(key, option)) {
-        note_other_result(cx);
+        note_other_result(cx, key);
     }
 }

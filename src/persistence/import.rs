@@ -4,7 +4,7 @@
 //! unknown or a command fails, the import fails and reports the file and the position. With `aof-load-skip-errors`, it
 //! logs and counts such commands, and continues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
@@ -70,6 +70,8 @@ pub struct ImportStats {
     pub commands: u64,
     /// Number of commands that failed and were left out.
     pub skipped: u64,
+    /// Number of commands that ran, but can have had another result in Redis.
+    pub inexact: u64,
     /// True if the append-only file ended within a command or a transaction. This part was left out.
     pub is_truncated: bool,
 }
@@ -87,7 +89,7 @@ fn read_options(config: &Config) -> RdbReadOptions {
 
 /// Maximum number of empty keys whose names are logged.
 const LOGGED_EMPTY_KEYS_MAX: u64 = 10;
-/// Maximum number of failed commands that are logged.
+/// Maximum number of failed commands that are logged, and the same for inexact ones.
 const LOGGED_SKIPPED_MAX: u64 = 100;
 
 /// Finds the data set of Redis in a directory, with the file names in the configuration. If `appendonly` is on, prefers
@@ -367,7 +369,11 @@ impl std::fmt::Display for ImportStats {
                 write!(out, ", {count} {what} ones left out")?;
             }
         }
-        for (count, what) in [(self.commands, "commands"), (self.skipped, "failed commands left out")] {
+        for (count, what) in [
+            (self.commands, "commands"),
+            (self.skipped, "failed commands left out"),
+            (self.inexact, "commands that can have another result than in Redis"),
+        ] {
             if count > 0 {
                 write!(out, ", {count} {what}")?;
             }
@@ -709,7 +715,22 @@ impl<'e> Importer<'e> {
         self.session.waits_for_locks = true;
         self.executor.run(&mut self.session, &batch, &mut reply);
         self.stats.commands += 1;
+        self.count_if_inexact();
         copy_check::take_failures(&mut self.session)
+    }
+
+    /// Counts and logs the last command if it can have had another result in Redis.
+    fn count_if_inexact(&mut self) {
+        let keys = BTreeSet::from_iter(self.session.inexact_keys.drain(..));
+        for key in keys.iter().filter(|_| self.stats.inexact < LOGGED_SKIPPED_MAX) {
+            tracing::warn!(
+                "Command {} of the import can have another result than in Redis, for the key \"{}\" or its rules. For an \
+                 exact copy, send BGREWRITEAOF to Redis, and import its new files.",
+                self.stats.commands,
+                user_data::shown(key)
+            );
+        }
+        self.stats.inexact += u64::from(!keys.is_empty());
     }
 
     /// Counts a failed command of the file `place` as skipped, if the user has allowed this. Otherwise fails.

@@ -102,6 +102,9 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     if stats.skipped > 0 {
         println!("{} left out.", counted(stats.skipped, "command failed and was", "commands failed and were"));
     }
+    if stats.inexact > 0 {
+        println!("{} can have another result than in Redis.", counted(stats.inexact, "command", "commands"));
+    }
     if stats.module_keys > 0 {
         println!("{} left out.", counted(stats.module_keys, "key of a module was", "keys of modules were"));
     }

@@ -266,7 +266,7 @@ def compare_returned_samples_on_replica(primary, replica):
 
 
 def check_negative_timestamps(redis, cairn):
-    """Redis accepts them in increments. A replica must go on, and load such a series with each kind of rule."""
+    """Redis accepts them in increments. Their samples must move to Cairn and back, with each kind of rule."""
     follow(cairn, redis)
     keys = [f"negative-{name}" for name in AGGREGATORS]
     for key, name, encoding in zip(keys, AGGREGATORS, cycle(["COMPRESSED", "UNCOMPRESSED"])):
@@ -276,12 +276,28 @@ def check_negative_timestamps(redis, cairn):
         for line in ["ADD {} 12 1", "INCRBY {} 1 TIMESTAMP -50", "ADD {} 25 2", "DECRBY {} 1 TIMESTAMP -1"]:
             redis.client(*f"TS.{line}".format(key).split())
     assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
-    expected = [redis.client.raw("TS.RANGE", key, "-", "+") for key in keys]
-    assert [cairn.client.raw("TS.RANGE", key, "-", "+") for key in keys] == expected
+
+    def state(server):
+        lines = ("GET {}", "RANGE {} - +", "INFO {}")
+        replies = (server.client.raw(*f"TS.{line}".format(key).split()) for key in keys for line in lines)
+        return [LAYOUT_FIELDS.sub(rb"\1", reply) for reply in replies]
+
+    expected = state(redis)
+    assert state(cairn) == expected
     cairn.client("REPLICAOF", "NO", "ONE")
-    for key in [*keys, *(f"{key}-buckets" for key in keys)]:
-        cairn.client("RESTORE", key, 0, redis.client("DUMP", key), "REPLACE")
-    assert [cairn.client.raw("TS.RANGE", key, "-", "+") for key in keys] == expected
+    # After these flushes, both servers need a snapshot.
+    cairn.client("FLUSHALL")
+    follow(cairn, redis)
+    assert state(cairn) == expected
+    cairn.client("REPLICAOF", "NO", "ONE")
+    redis.client("FLUSHALL")
+    follow(redis, cairn)
+    assert state(redis) == expected
+    for key in keys:
+        cairn.client("TS.INCRBY", key, 5, "TIMESTAMP", -1)
+    assert cairn.client("WAIT", 1, 30_000) == b"1", redis.log()
+    assert state(redis) == state(cairn) != expected
+    redis.client("REPLICAOF", "NO", "ONE")
 
 
 def odd_write(random, prefix):
@@ -303,9 +319,10 @@ def odd_write(random, prefix):
 
 
 def check_accepted_writes(binary, modules, random):
-    """No write that Redis has accepted may fail an import."""
+    """Each series of Redis loads. An import leaves out a write only if it asks for a snapshot instead."""
     for _ in range(40):
         with redis_with_series(modules, "--appendonly", "yes") as redis:
+            payloads = {}
             # Redis crashes at some of these writes. Its file then has the earlier ones.
             with suppress(ConnectionError):
                 for prefix in range(20):
@@ -313,9 +330,15 @@ def check_accepted_writes(binary, modules, random):
                     for _ in range(100):
                         redis.client.raw(*odd_write(random, prefix).split())
                     skip_extra_replies(redis.client)
+                    keys = (f"{prefix}{name}" for name in "abc")
+                    payloads |= {key: payload for key in keys if (payload := redis.client("DUMP", key))}
             copy = partial(shutil.copytree, redis.folder, ignore=shutil.ignore_patterns("log"), dirs_exist_ok=True)
-            with Server(binary, prepare=copy) as cairn:
+            with Server(binary, "--aof-load-skip-errors", "yes", prepare=copy) as cairn:
                 assert int(cairn.client("DBSIZE")) >= key_count
+                failures = [line for line in cairn.log().splitlines() if "The command is left out" in line]
+                assert all("Send BGREWRITEAOF" in line for line in failures), failures
+                for key, payload in payloads.items():
+                    cairn.client("RESTORE", key, 0, payload, "REPLACE")
 
 
 def check_refused_sample(redis, cairn):

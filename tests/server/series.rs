@@ -10,7 +10,7 @@ use crate::search::fixture;
 use crate::support::{
     Client, DataDirectory, Protocol, Random, Reply, Server, check, run_on_owner, seed_from_environment, start_cluster,
 };
-use crate::tool::{Directory, cairn};
+use crate::tool::{Directory, ToolOutput, cairn};
 
 /// The two keys have different slots.
 const LINKED: &str = "TS.CREATE raw\nTS.CREATE sums\nTS.CREATERULE raw sums AGGREGATION sum 10 => +OK";
@@ -391,37 +391,54 @@ fn stored_series_are_read() {
 
 /// Redis accepts a negative timestamp in an increment. `tests/fixtures/make-series-negative` has written the files.
 #[test]
-fn samples_of_redis_with_negative_timestamps_are_left_out() {
+fn samples_of_redis_with_negative_timestamps_are_kept() {
     let conversation = r#"
-        TS.INCRBY raw 1 TIMESTAMP -1 => contains "nonnegative"
-        TS.RANGE raw - +             => [[:1 +1] [:2 +2] [:3 +4]]
-        TS.QUERYINDEX room=hall      => ["new"]
-        TS.GET new                   => []
+        TS.INCRBY sums 1 TIMESTAMP -1 => contains "nonnegative"
+        TS.RANGE raw - +              => [[:1 +1] [:2 +2] [:3 +4]]
+        TS.GET raw                    => [:-1 +102]
+        TS.INCRBY raw 1               => contains "equal to or higher"
         TS.ADD raw 10 0
-        TS.RANGE sums - +            => [[:0 +7]]
+        TS.RANGE sums - +             => [[:0 +7]]
+        TS.DECRBY new 1 TIMESTAMP -4  => :-4
+        DEBUG RELOAD                  => +OK
+        TS.MGET FILTER room=hall      => [["new" [] [:-4 +-42]]]
+        TS.INFO new                   => [_ :42 _ _ _ :-99 _ :-4 _ _ _ _ _ _ _ _ _ _ _ _ _ _ _ _ _ _ _ _]
     "#;
-    let (snapshot, commands) = (DataDirectory::new(), DataDirectory::new());
-    fs::copy(fixture("series-negative-redis-8.8.rdb"), snapshot.path("dump.rdb")).unwrap();
-    check(&mut Server::start_on(&snapshot, &[]).client(), conversation);
+    check_fixtures("series-negative", conversation);
+    let commands = DataDirectory::new();
     fs::copy(fixture("series-negative-redis-8.8.aof"), commands.path("appendonly.aof")).unwrap();
     check(&mut Server::start_on(&commands, &[]).kill_and_restart(&commands, &[]).client(), conversation);
 }
 
+/// Runs `cairn import` for an append-only file with these commands.
+fn import(lines: &str, options: &[&str]) -> ToolOutput {
+    let (directory, mut commands) = (Directory::new(), Vec::new());
+    lines.split(',').for_each(|line| cairn::resp::write_command(&mut commands, &Vec::from_iter(line.split(' '))));
+    fs::write(directory.path("file"), commands).unwrap();
+    cairn(&[&["import", "--aof", &directory.text("file"), "--into", &directory.text("data")], options].concat())
+}
+
 /// Redis can lack samples that Cairn has, and so accept a write that Cairn would refuse.
 #[test]
-fn an_import_keeps_the_writes_that_redis_has_accepted() {
-    let lines = "TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.ADD a 1 3,TS.MADD a 200 4,\
-        TS.INCRBY a 1 TIMESTAMP 150,TS.CREATE b RETENTION 15,TS.CREATE c,TS.CREATERULE b c AGGREGATION sum 10,\
-        TS.MADD b 187 1 b 191 1 b 200 1,TS.ADD b 1 1,TS.DEL b 1 5,TS.DEL b 1 195";
-    let (directory, mut commands) = (DataDirectory::new(), Vec::new());
-    lines.split(',').for_each(|line| cairn::resp::write_command(&mut commands, &Vec::from_iter(line.split(' '))));
-    fs::write(directory.path("appendonly.aof"), commands).unwrap();
-    let conversation = r#"
-        TS.RANGE a - + => [[:1 +3] [:200 +5]]
-        TS.RANGE b - + => [[:187 +1] [:200 +1]]
-        TS.ADD a 1 0   => contains "BLOCK"
-    "#;
-    check(&mut Server::start_on(&directory, &[]).kill_and_restart(&directory, &[]).client(), conversation);
+fn an_import_fails_if_a_write_of_redis_does_not_fit_the_samples() {
+    let start = "TS.CREATE a RETENTION 15,TS.CREATE b,TS.CREATERULE a b AGGREGATION sum 10,TS.ADD a 200 nan";
+    for write in ["TS.ADD a 1 1", "TS.MADD a 200 4", "TS.INCRBY a 1 TIMESTAMP 190", "TS.DECRBY a 1", "TS.DEL a 1 195"] {
+        import(&format!("{start},{write}"), &[]).expect(2, "(command 5 of the import). Send BGREWRITEAOF");
+    }
+    import(&format!("{start},TS.ADD a 1 1"), &["--skip-errors"]).expect(1, "1 command failed");
+}
+
+#[test]
+fn an_import_reports_a_write_that_can_have_another_result_in_redis() {
+    let output = import("TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.ADD a 300 3", &[]);
+    assert!(output.error.contains("Command 3 of the import can have another result than in Redis, for the key \"a\""));
+    output.expect(0, "1 command can have another result");
+}
+
+/// The clock of Redis can be ahead of that of Cairn.
+#[test]
+fn an_imported_increment_without_a_timestamp_is_never_late() {
+    import("TS.ADD a 9000000000000000 1,TS.INCRBY a 1", &[]).expect(0, "has 1 key");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod change;
 mod curve;
 mod filter;
 mod labels;
+mod negative;
 mod policy;
 mod query;
 mod rule;
@@ -34,6 +35,7 @@ pub const TIMESTAMP_MAX: u64 = i64::MAX as u64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
+    /// A number above [`TIMESTAMP_MAX`] stands for a negative timestamp. See `negative.rs`.
     pub timestamp: u64,
     pub value: f64,
 }

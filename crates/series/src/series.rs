@@ -5,6 +5,7 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
+use crate::negative;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
@@ -16,6 +17,8 @@ use crate::{
 pub struct Series {
     pub(crate) settings: Settings,
     pub(crate) samples: Samples,
+    /// See `negative.rs`. `None` if there are no such samples.
+    pub(crate) negative: Option<Box<Samples>>,
     /// Key of the series whose rule writes to this series.
     pub(crate) source: Option<Arc<[u8]>>,
     pub(crate) rules: Vec<Rule>,
@@ -46,7 +49,8 @@ pub struct Deleted {
 impl Series {
     pub fn new(settings: Settings) -> Result<Self, Error> {
         settings.check()?;
-        Ok(Self { settings, samples: Samples::default(), source: None, rules: Vec::new(), ignore_base: None })
+        let samples = Samples::default();
+        Ok(Self { settings, samples, negative: None, source: None, rules: Vec::new(), ignore_base: None })
     }
 
     pub fn settings(&self) -> &Settings {
@@ -89,6 +93,7 @@ impl Series {
         let keys = self.source.iter().chain(self.rules.iter().map(|rule| &rule.destination));
         size_of::<Self>()
             + self.samples.heap_bytes()
+            + self.negative.as_deref().map_or(0, |negative| size_of::<Samples>() + negative.heap_bytes())
             + self.settings.labels.heap_bytes()
             + self.rules.capacity() * size_of::<Rule>()
             + keys.map(|key| ARC_BYTES + key.len()).sum::<usize>()
@@ -107,18 +112,8 @@ impl Series {
         result
     }
 
-    /// Returns the error if the retention or the duplicate policy would refuse this sample.
-    pub fn refusal(&self, sample: Sample, policy: DuplicatePolicy) -> Option<Error> {
-        if sample.timestamp < self.samples.floor() {
-            return Some(Error::Expired);
-        }
-        self.newest().filter(|newest| sample.timestamp <= newest.timestamp)?;
-        policy.resolve(self.samples.stored_value(sample.timestamp)?, sample.value).err()
-    }
-
     /// Adds a sample. The caller chooses the policy: ON_DUPLICATE, or the policy of the series, or that of the server.
     pub fn add(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
-        check(sample.timestamp <= TIMESTAMP_MAX)?;
         if sample.timestamp < self.samples.floor() {
             return Err(Error::Expired);
         }
@@ -126,6 +121,9 @@ impl Series {
             && let Some(base) = self.ignoring_sample(sample)
         {
             return Ok(Added::Ignored { newest_timestamp: base.timestamp });
+        }
+        if let Some(stored) = negative::to_stored(sample) {
+            return self.add_negative(stored, policy);
         }
         // Redis treats the sample at `ignore_base` as the newest. So a write after it can have another result there.
         let may_differ_in_redis = self.ignore_base.is_some_and(|base| base < sample.timestamp);
@@ -182,36 +180,23 @@ impl Series {
             .chain(rule.into_iter().flatten())
     }
 
-    /// Returns a sample whose value is the newest value plus `amount`. An empty series counts as 0.
+    /// Returns a sample whose value is the [last](Series::last) value plus `amount`. An empty series counts as 0.
     /// The caller adds it with [`DuplicatePolicy::Last`].
     pub fn incremented(&self, timestamp: u64, amount: f64) -> Result<Sample, Error> {
         check(!amount.is_nan())?;
-        let newest = self.newest().unwrap_or(Sample { timestamp: 0, value: 0.0 });
-        if timestamp < newest.timestamp {
+        let last = self.last().unwrap_or(Sample { timestamp: 0, value: 0.0 });
+        if timestamp < last.timestamp {
             return Err(Error::LateIncrement);
         }
-        if newest.value.is_nan() {
+        if last.value.is_nan() {
             return Err(Error::NanIncrement);
         }
-        Ok(Sample { timestamp, value: canonical(newest.value + amount) })
-    }
-
-    /// Like [`Series::incremented`], but never fails. A late increment gets the newest timestamp, and NaN is skipped.
-    pub fn forced_increment(&self, timestamp: u64, amount: f64) -> Sample {
-        let timestamp = self.newest().map_or(timestamp, |newest| timestamp.max(newest.timestamp));
-        let total = Finder::new(&self.samples).number_before(timestamp + 1).map_or(0.0, |last| last.value);
-        Sample { timestamp, value: canonical(total + amount) }
+        Ok(Sample { timestamp, value: canonical(last.value + amount) })
     }
 
     /// Returns true if the rule cannot compute the bucket of a timestamp again. Then a delete from there on fails.
     pub fn has_expired_bucket(&self, rule: &Rule, timestamp: u64) -> bool {
         rule.buckets.around(timestamp).start < self.samples.floor()
-    }
-
-    /// Returns the first timestamp for which no rule has an [expired bucket](Series::has_expired_bucket).
-    pub fn first_deletable(&self) -> u64 {
-        let Some(last_expired) = self.samples.floor().checked_sub(1) else { return 0 };
-        self.rules.iter().map(|rule| rule.buckets.around(last_expired).end).max().unwrap_or(0)
     }
 
     /// Deletes the samples from the timestamp `from` to the timestamp `to`, including both.
@@ -262,18 +247,19 @@ impl Series {
 
     /// Returns the sample with which IGNORE compares the next one. The value is NaN if this sample is missing.
     pub(crate) fn base_sample(&self) -> Option<Sample> {
-        let Some(timestamp) = self.ignore_base else { return self.newest() };
+        let Some(timestamp) = self.ignore_base else { return self.last() };
         Some(Sample { timestamp, value: self.samples.stored_value(timestamp).unwrap_or(f64::NAN) })
     }
 
     fn set_ignore_base(&mut self, timestamp: Option<u64>) {
         let newest = self.newest().map(|newest| newest.timestamp);
-        self.ignore_base = timestamp.filter(|_| timestamp < newest);
+        self.ignore_base = timestamp.filter(|_| timestamp < newest && self.negative.is_none());
     }
 
     /// Gives a series the samples that were read from its stored form.
-    pub(crate) fn with_samples(mut self, samples: Samples) -> Self {
+    pub(crate) fn with_samples(mut self, samples: Samples, negative: Samples) -> Self {
         self.samples = samples;
+        self.negative = negative.last().map(|_| Box::new(negative));
         self.set_ignore_base(self.ignore_base);
         self.update_floor();
         self

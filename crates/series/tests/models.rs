@@ -87,7 +87,7 @@ fn full_series(random: &mut Random, encoding: Encoding) -> Series {
 /// Must not panic, whatever the series contains.
 fn exercise(mut series: Series) {
     let newest = series.newest().map_or(0, |newest| newest.timestamp);
-    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX] {
+    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX, u64::MAX] {
         let _ = series.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Sum);
     }
     let _ = series.delete(newest / 2, TIMESTAMP_MAX);
@@ -750,6 +750,44 @@ fn a_loaded_series_goes_on_like_its_original() {
     assert_eq!((from_parts.head(), parts_of(&from_parts)), (original.head(), parts_of(&original)));
 }
 
+/// Adds samples up to the timestamp -1.
+fn add_negative(series: &mut Series, count: i64, random: &mut Random) {
+    (-count..0).for_each(|timestamp| assert_eq!(add(series, timestamp.cast_unsigned(), random.value(3)), []));
+}
+
+#[test]
+fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
+    let mut random = Random::new();
+    for (encoding, count) in [(Encoding::Compressed, 1), (Encoding::Compressed, 9000), (Encoding::Uncompressed, 40)] {
+        let mut series = full_series(&mut random, encoding);
+        let shown = all_bits(&series);
+        add_negative(&mut series, count, &mut random);
+        let (fields, last) = (fields_of(&series, b"key"), series.last().unwrap());
+        assert_eq!(series.incremented(TIMESTAMP_MAX, 1.0), Err(Error::LateIncrement));
+        for mut copy in [load(&fields, RDB_VERSION).unwrap(), rebuild(&series.head(), &parts_of(&series)).unwrap()] {
+            assert_eq!((all_bits(&copy), fields_of(&copy, b"key")), (shown.clone(), fields.clone()));
+            assert_eq!(add(&mut copy, 3000, 1.0), add(&mut series.clone(), 3000, 1.0));
+            let _ = copy.delete(0, TIMESTAMP_MAX).unwrap();
+            assert_eq!(
+                (copy.negative_count(), copy.first().unwrap().timestamp.cast_signed()),
+                (count as usize, -count)
+            );
+            assert_eq!((last.timestamp, copy.last().unwrap().value.to_bits()), (u64::MAX, last.value.to_bits()));
+        }
+        // The description must say that there are such samples.
+        let mut damaged = fields.clone();
+        damaged[4] = Stored::Integer(7);
+        assert!(load(&damaged, RDB_VERSION).is_err());
+    }
+}
+
+#[test]
+fn the_retention_drops_samples_with_negative_timestamps() {
+    let mut series = Series::new(Settings { retention_ms: 100, chunk_bytes: 128, ..Settings::default() }).unwrap();
+    add_negative(&mut series, 9000, &mut Random::new());
+    assert!((101..2000).contains(&series.negative_count()));
+}
+
 #[test]
 fn older_versions_of_the_rdb_form_have_the_same_content() {
     let mut series = series_of([]);
@@ -845,14 +883,18 @@ fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
 #[test]
 fn damaged_stored_forms_give_an_error_or_a_working_series() {
     let mut random = Random::new();
-    for encoding in [Encoding::Compressed, Encoding::Uncompressed] {
+    for (encoding, negative_count) in
+        [(Encoding::Compressed, 0), (Encoding::Uncompressed, 0), (Encoding::Compressed, 40)]
+    {
         let mut series = full_series(&mut random, encoding);
+        add_negative(&mut series, negative_count, &mut random);
         series.alter(Settings { retention_ms: 1500, ..series.settings().clone() }).unwrap();
         let whole = fields_of(&series, b"key");
         assert!((0..whole.len()).all(|length| load(&whole[..length], RDB_VERSION).is_err()));
         for round in 0..1500 {
             let (mut head, mut parts, mut fields) = (series.head(), parts_of(&series), whole.clone());
-            damage(if round % 2 == 0 { &mut head } else { &mut parts[0] }, &mut random);
+            let part = if negative_count == 0 { 0 } else { parts.len() - 1 };
+            damage(if round % 2 == 0 { &mut head } else { &mut parts[part] }, &mut random);
             match &mut fields[random.below(whole.len() as u64) as usize] {
                 Stored::Text(text) => damage(text, &mut random),
                 Stored::Integer(bits) | Stored::Double(bits) => {

@@ -1,31 +1,33 @@
 //! Handles writes to a series whose result can differ between this server and another one.
 
-use cairn_json::Dialect;
-use cairn_series::Series;
+use cairn_series::{Error, Series};
 
 use super::peek;
-use crate::commands::redis_copies::{is_from_redis_primary, note_other_result, report};
+use crate::commands::redis_copies::{is_imported, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
-/// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote. Such a write must not
-/// fail because this server has other samples. For example, Redis keeps fewer expired ones.
+/// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote.
 pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
-    // A rewind also sets `is_loading_file`. But its commands come from Cairn, so it is no import.
-    let is_imported = cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn;
-    cx.session.relay_buffer.is_some() || (is_imported && !cx.session.in_script)
+    cx.session.relay_buffer.is_some() || (is_imported(cx) && !cx.session.in_script)
 }
 
-/// Causes a full sync of this replica, because an [accepted](is_accepted) write does not fit its samples.
-pub(super) fn note_other_samples(cx: &mut Cx<'_>) {
-    if cx.session.relay_buffer.is_some() {
-        report(cx, &cairn_json::Error::OtherMeaning.into());
+/// Returns the reply for an error of a write. If an [accepted](is_accepted) write does not fit the samples, its server
+/// has other ones. For example, Redis keeps fewer expired samples. Only a snapshot of that server can repair this.
+pub(super) fn write_error(cx: &Cx<'_>, error: Error) -> ReplyError {
+    match error {
+        Error::Expired | Error::Duplicate | Error::LateIncrement | Error::NanIncrement | Error::ExpiredBucket
+            if is_accepted(cx) =>
+        {
+            cairn_json::Error::OtherMeaning.into()
+        }
+        _ => error.into(),
     }
 }
 
-/// Handles an error inside the reply of TS.MADD. A Redis primary and a file have only samples that were accepted.
+/// Handles an error inside the reply of TS.MADD. A primary and a file have only samples that were accepted.
 pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
-    if is_from_redis_primary(cx) || (cx.session.is_loading_file && !cx.session.in_script) {
+    if cx.session.relay_buffer.is_some() || (cx.session.is_loading_file && !cx.session.in_script) {
         report(cx, error);
     }
 }
@@ -45,7 +47,7 @@ pub(super) fn watch_expired_samples<T>(
     // Redis can still have expired samples before the deleted ones. Cairn would not notice their return.
     let only_redis_has_some = !series.has_expired_samples() && deleted_from.is_some_and(|from| from > 0);
     if have_returned || only_redis_has_some {
-        note_other_result(cx);
+        note_other_result(cx, key);
     }
     result
 }

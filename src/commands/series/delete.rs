@@ -2,7 +2,7 @@
 
 use cairn_series::{Aggregator, Error, Rule};
 
-use super::copies::{is_accepted, note_other_samples};
+use super::copies::write_error;
 use super::links::{self, Links};
 use super::operation::Operation;
 use super::options::parse_span;
@@ -14,24 +14,14 @@ use crate::resp::ReplyError;
 
 /// TS.DEL key from to
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (key, (mut from, to)) = (args[1], parse_span(args[2], args[3])?);
+    let (key, (from, to)) = (args[1], parse_span(args[2], args[3])?);
     let log_bytes = links::removal_log_bytes(find(cx, key)?, key);
     let valid = Links::lock_valid(cx, key)?;
     reserve_log_space(cx, args, log_bytes)?;
     let series = find(cx, key)?;
     let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
-    let first_deletable = series.first_deletable();
     if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
-        if !is_accepted(cx) {
-            return Err(Error::ExpiredBucket.into());
-        }
-        // The samples that stay have expired, or are in a bucket that has begun to expire.
-        note_other_samples(cx);
-        if first_deletable > to {
-            cx.reply.unsigned(0);
-            return Ok(());
-        }
-        from = first_deletable;
+        return Err(write_error(cx, Error::ExpiredBucket));
     } else if !expired.is_empty() {
         // A rule without a destination must not prevent the delete.
         links::remove_broken(cx, key, &valid)?;

@@ -99,7 +99,7 @@ impl Links {
         // If that destination is renamed, only one of these rules gets the new name there.
         let rules = self.source.as_ref().and_then(|source| peek(cx, source)).map_or(&[][..], Series::rules);
         if rules.iter().filter(|rule| [from, to].contains(&rule.destination())).count() > 1 {
-            note_other_result(cx);
+            note_other_result(cx, to);
         }
         let sources = self.source.iter().map(|key| (key, Operation::RenameDestination(from, to)));
         let destinations = self.destinations.iter().map(|key| (key, Operation::SetSource(Some(to))));
@@ -146,7 +146,7 @@ fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) ->
 /// Applies the results of the rules of `source`. Their destinations are locked.
 pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults) -> CommandResult {
     if results.may_differ_in_redis {
-        note_other_result(cx);
+        note_other_result(cx, source);
     }
     for change in results.changes {
         let destination = &change.destination;

@@ -6,14 +6,14 @@
 //!              RULE destination aggregator duration alignment | UNRULE destination | RENAME destination new
 //!              SOURCE [key]
 //! ```
-//! A value is the 8 little-endian bytes of a double.
+//! A value is the 8 little-endian bytes of a double. The timestamp of ADD can be negative.
 
 use cairn_series::{Added, Aggregator, Buckets, DuplicatePolicy, Edit, Error, RuleResults, Sample, Series};
 use smallvec::SmallVec;
 
 use super::MISSING;
-use super::copies::watch_expired_samples;
-use crate::base::number::{DecimalText, parse_u64};
+use super::copies::{watch_expired_samples, write_error};
+use crate::base::number::{DecimalText, parse_i64, parse_u64};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -44,7 +44,8 @@ pub(super) struct Outcome {
 impl<'a> Operation<'a> {
     fn parse(words: &[&'a [u8]]) -> Option<Operation<'a>> {
         let sample = |timestamp, value: &[u8]| {
-            Some(Sample { timestamp: parse_u64(timestamp)?, value: f64::from_le_bytes(value.try_into().ok()?) })
+            let value = f64::from_le_bytes(value.try_into().ok()?);
+            Some(Sample { timestamp: parse_i64(timestamp)?.cast_unsigned(), value })
         };
         let span = |from, to| parse_u64(from).zip(parse_u64(to));
         Some(match *words {
@@ -125,7 +126,7 @@ impl<'a> Operation<'a> {
             let outcome = series_mut(entry).write_and_trim(key, |series| self.apply(series));
             (outcome.as_ref().is_ok_and(|outcome| outcome.ignored.is_none()).into(), outcome)
         });
-        let outcome = outcome?.ok_or(MISSING)??;
+        let outcome = outcome?.ok_or(MISSING)?.map_err(|error| write_error(cx, error))?;
         cx.engine().on_newer_write(Feature::TimeSeries);
         Ok(outcome)
     }

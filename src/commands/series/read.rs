@@ -31,9 +31,9 @@ fn found<'k>(keyspace: &'k CommandKeyspace<'_>, key: &[u8]) -> &'k Series {
 }
 
 #[inline]
-fn write_row(reply: &mut ReplyWriter<'_>, timestamp: u64, values: &[f64]) {
+fn write_row(reply: &mut ReplyWriter<'_>, timestamp: i64, values: &[f64]) {
     reply.array(1 + values.len());
-    reply.unsigned(timestamp.min(i64::MAX as u64));
+    reply.integer(timestamp);
     values.iter().for_each(|value| reply.measurement(*value));
 }
 
@@ -42,7 +42,7 @@ pub(super) fn write_rows(reply: &mut ReplyWriter<'_>, rows: &Rows, bytes_max: us
     let end_max = reply.len().saturating_add(bytes_max);
     reply.array(rows.len());
     rows.iter().try_for_each(|(timestamp, values)| {
-        write_row(reply, timestamp, values);
+        write_row(reply, i64::try_from(timestamp).unwrap_or(i64::MAX), values);
         if reply.len() > end_max { Err(REPLY_TOO_LARGE) } else { Ok(()) }
     })
 }
@@ -54,8 +54,8 @@ pub(super) fn limit_rows(query: &mut Query, bytes_max: usize) {
 
 /// `latest` is the open bucket of the rule that writes to the series.
 pub(super) fn write_newest(reply: &mut ReplyWriter<'_>, series: &Series, latest: Option<Sample>) {
-    match latest.or(series.newest()) {
-        Some(Sample { timestamp, value }) => write_row(reply, timestamp, &[value]),
+    match latest.or(series.last()) {
+        Some(Sample { timestamp, value }) => write_row(reply, timestamp.cast_signed(), &[value]),
         None => reply.array(0),
     }
 }
@@ -135,13 +135,14 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, memory_bytes) = (args[1], read(cx, args[1])?.memory_bytes());
     let (links, is_debug) = (Links::lock_valid(cx, key)?, args.get(2).is_some_and(|word| is_word(word, "DEBUG")));
     let (series, reply) = (found(&cx.keyspace, key), &mut cx.reply);
-    let (settings, timestamp) = (series.settings(), |sample: Option<Sample>| sample.map_or(0, |it| it.timestamp));
+    let (settings, sample_count) = (series.settings(), series.sample_count() + series.negative_count());
     reply.map(if is_debug { 16 } else { 14 });
+    reply.named_counts(&[("totalSamples", sample_count as u64), ("memoryUsage", memory_bytes as u64)]);
+    for (name, sample) in [("firstTimestamp", series.first()), ("lastTimestamp", series.last())] {
+        reply.simple(name);
+        reply.integer(sample.map_or(0, |it| it.timestamp.cast_signed()));
+    }
     let counts = [
-        ("totalSamples", series.sample_count() as u64),
-        ("memoryUsage", memory_bytes as u64),
-        ("firstTimestamp", timestamp(series.oldest())),
-        ("lastTimestamp", timestamp(series.newest())),
         ("retentionTime", settings.retention_ms),
         ("chunkCount", series.chunks().count() as u64),
         ("chunkSize", settings.chunk_bytes.into()),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cairn_series::{Added, DuplicatePolicy, Error, Sample, Series};
+use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
-use super::copies::{is_accepted, note_other_samples, note_refused_sample};
+use super::copies::{is_accepted, note_refused_sample, write_error};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -45,18 +45,8 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
     if log_bytes == 0 { Ok(()) } else { reserve_log_space(cx, args, log_bytes) }
 }
 
-/// Adds a sample after [`prepare`]. If IGNORE or the retention has dropped it, returns the timestamp for the reply.
+/// Adds a sample after [`prepare`]. If IGNORE has dropped it, returns the timestamp for the reply.
 fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -> Result<Option<u64>, ReplyError> {
-    let refusal = if is_accepted(cx) { find(cx, key)?.refusal(sample, policy) } else { None };
-    if refusal.is_some() {
-        note_other_samples(cx);
-    }
-    let policy = match refusal {
-        None => policy,
-        // The retention would hide this sample at once.
-        Some(Error::Expired) => return Ok(Some(sample.timestamp)),
-        Some(_) => DuplicatePolicy::Last,
-    };
     let outcome = Operation::Add(sample, policy).run(cx, key)?;
     links::apply_results(cx, key, outcome.rules).map(|()| outcome.ignored)
 }
@@ -119,7 +109,7 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
     });
     let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Attempt::Unhandled);
     if may_differ_in_redis {
-        note_other_result(cx);
+        note_other_result(cx, key);
     }
     if let Attempt::Stored(_) = attempt {
         cx.engine().on_newer_write(Feature::TimeSeries);
@@ -219,46 +209,40 @@ pub fn decrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     increment(cx, args, -1.0, "ts.decrby")
 }
 
+fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Result<u64, ReplyError> {
+    let now_ms = cx.keyspace.wall_ms;
+    let Some(words) = words_after(options, "TIMESTAMP") else {
+        // The clock of the server that has accepted the increment can be ahead of this one.
+        let newest = if is_accepted(cx) { peek(cx, key).and_then(Series::newest) } else { None };
+        return Ok(newest.map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
+    };
+    let text = words.first().copied().unwrap_or_default();
+    match parse_i64(text) {
+        // The first such sample blocks all increments with other timestamps for good. So only Redis may add it.
+        Some(negative @ ..0) if cx.session.must_obey() || peek(cx, key).is_some_and(|it| it.negative_count() > 0) => {
+            Ok(negative.cast_unsigned())
+        }
+        _ => parse_timestamp(text, now_ms),
+    }
+}
+
 fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) -> CommandResult {
-    let (key, options, now_ms) = (args[1], &args[3..], cx.keyspace.wall_ms);
+    let (key, options) = (args[1], &args[3..]);
     let exists = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.is_some();
     let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
-    let timestamp = match words_after(options, "TIMESTAMP") {
-        Some([text, ..])
-            if cx.session.must_obey()
-                && let Some(negative @ ..0) = parse_i64(text) =>
-        {
-            // Redis accepts a negative timestamp here, but no range shows its sample. Keep only the series.
-            if !exists {
-                create_for_sample(cx, args, options)?;
-            }
-            cx.reply.integer(negative);
-            return Ok(());
-        }
-        Some(words) => parse_timestamp(words.first().unwrap_or(&&b""[..]), now_ms)?,
-        None => now_ms,
-    };
+    let timestamp = timestamp_of_increment(cx, key, options)?;
     if exists {
         prepare(cx, args, [(key, timestamp)].into_iter())?;
     } else {
         create_for_sample(cx, args, options)?;
     }
-    let sample = match find(cx, key)?.incremented(timestamp, sign * amount) {
-        Err(error @ (Error::LateIncrement | Error::NanIncrement)) if is_accepted(cx) => {
-            // An increment without TIMESTAMP uses the clock of this server. It may be behind, also after a full sync.
-            if error == Error::NanIncrement || words_after(options, "TIMESTAMP").is_some() {
-                note_other_samples(cx);
-            }
-            find(cx, key)?.forced_increment(timestamp, sign * amount)
-        }
-        sample => sample?,
-    };
+    let sample = find(cx, key)?.incremented(timestamp, sign * amount).map_err(|error| write_error(cx, error))?;
     let ignored = store(cx, key, sample, DuplicatePolicy::Last)?;
     if ignored.is_none() {
         note_key_like_option(cx, key, &["TIMESTAMP"]);
         add_replica_command(cx, &[args[0], key, args[2], b"TIMESTAMP", DecimalText::new(timestamp as i64).as_bytes()]);
     }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
-    cx.reply.unsigned(ignored.unwrap_or(timestamp));
+    cx.reply.integer(ignored.unwrap_or(timestamp).cast_signed());
     Ok(())
 }

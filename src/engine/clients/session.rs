@@ -198,6 +198,8 @@ pub struct Session {
     pub slot_import: Option<Arc<SlotImport>>,
     /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.
     pub failures: Vec<CommandFailure>,
+    /// The keys for which the current request of an import can have another result than it had in Redis.
+    pub inexact_keys: Vec<Vec<u8>>,
     /// True if the primary or a file has selected a database that this server does not have.
     pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
@@ -277,6 +279,7 @@ impl Session {
             relay_buffer: None,
             slot_import: None,
             failures: Vec::new(),
+            inexact_keys: Vec::new(),
             lacks_database: false,
             blocked_on: None,
             unacknowledged: Unacknowledged::default(),

@@ -8,17 +8,17 @@
 //! plain chunk  first timestamp, number of samples, size in bytes, 8 + 8 little-endian bytes for each sample
 //! ```
 //! As in Redis, the "newest" fields hold the sample that IGNORE uses. After a correction, newer samples can exist.
-//!
-//! TS.INCRBY of Redis accepts a negative timestamp, which no range can show. The load leaves out such samples.
+//! Samples with negative timestamps come last. If there are any, the "newest" fields hold the last one.
 
 use std::ops::ControlFlow;
 
 use super::fields::{Out, code_of, from_code, read_flag, read_integers, write_integers};
 use super::open_bucket::{Content, repair};
 use super::{gorilla, rules};
+use crate::negative::{self, NEGATIVE_START};
 use crate::storage::{Loader, Run};
 use crate::{
-    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Sample, Series, Settings, Source,
+    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Rule, Sample, Series, Settings, Source,
     TIMESTAMP_MAX, check,
 };
 
@@ -58,7 +58,7 @@ impl RdbWriter {
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
         };
         let chunk_length = (series.settings.chunk_bytes as usize / sample_bytes).min(STEP_MAX);
-        let count = series.sample_count();
+        let count = series.sample_count() + series.negative_count();
         out(Field::Text(key));
         write_description(&series, count, out);
         out(Field::Integer(count.div_ceil(chunk_length).max(1) as u64));
@@ -90,19 +90,22 @@ impl RdbWriter {
     fn take_samples(&mut self) -> Run {
         let count = self.unwritten_count.min(STEP_MAX / self.chunk_length * self.chunk_length);
         let mut run = Run::default();
-        let _ = self.series.samples.scan(
-            &(self.next_timestamp..=TIMESTAMP_MAX),
-            Direction::Forward,
-            |timestamps, values| {
+        let negative = self.series.negative.as_deref().map(|samples| (samples, NEGATIVE_START));
+        for (samples, offset) in [(&self.series.samples, 0)].into_iter().chain(negative) {
+            let span = self.next_timestamp.saturating_sub(offset)..=TIMESTAMP_MAX;
+            if span.is_empty() {
+                continue;
+            }
+            let _ = samples.scan(&span, Direction::Forward, |timestamps, values| {
                 let taken = timestamps.len().min(count - run.len());
-                run.timestamps.extend_from_slice(&timestamps[..taken]);
+                run.timestamps.extend(timestamps[..taken].iter().map(|timestamp| timestamp + offset));
                 run.values.extend_from_slice(&values[..taken]);
                 if run.len() == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            },
-        );
+            });
+        }
         assert_eq!(run.len(), count);
         self.unwritten_count -= count;
-        self.next_timestamp = run.timestamps.last().map_or(0, |last| last + 1);
+        self.next_timestamp = run.timestamps.last().map_or(0, |last| last.saturating_add(1));
         run
     }
 }
@@ -112,9 +115,12 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let Description { mut series, contents, .. } = read_description(source, version)?;
-        let mut loader = Loader::default();
-        let mut push = |sample: Sample| if sample.timestamp > TIMESTAMP_MAX { Ok(()) } else { loader.push(sample) };
+        let Description { mut series, contents, has_negative_time } = read_description(source, version)?;
+        let (mut loader, mut negative) = (Loader::default(), Loader::default());
+        let mut push = |sample: Sample| match negative::to_stored(sample) {
+            Some(stored) if has_negative_time => negative.push(stored),
+            _ => loader.push(sample),
+        };
         for _ in 0..source.integer()? {
             match series.settings.encoding {
                 Encoding::Compressed => gorilla::read(source, &mut push)?,
@@ -122,10 +128,14 @@ impl Series {
             }
         }
         let samples = loader.finish();
-        for (rule, content) in series.rules.iter_mut().zip(contents) {
+        for (rule, mut content) in series.rules.iter_mut().zip(contents) {
+            // After a negative timestamp, Redis puts all samples into the open bucket, and never closes it.
+            if has_negative_time {
+                (*rule, content) = (Rule::new(&rule.destination, rule.aggregator(), rule.buckets), Content::Garbled);
+            }
             repair(rule, content, &samples, &series.settings);
         }
-        Ok(series.with_samples(samples))
+        Ok(series.with_samples(samples, negative.finish()))
     }
 }
 
@@ -155,7 +165,7 @@ pub(super) struct Description {
     pub(super) series: Series,
     /// One entry for each rule, in the order of the rules.
     contents: Vec<Content>,
-    /// True if the newest sample has a negative timestamp. Only Redis writes this.
+    /// True if the series has samples with negative timestamps.
     pub(super) has_negative_time: bool,
 }
 

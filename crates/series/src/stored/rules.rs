@@ -63,22 +63,18 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
 }
 
 /// Reads a rule, but does not repair it. The second result says whether its state has samples.
-/// With `has_negative_time`, the state counts as garbled, because it can include samples that the load leaves out.
+/// With `has_negative_time`, the start of the open bucket can be negative. The rule then has no open bucket.
 pub(super) fn read(source: &mut impl Source, version: u8, has_negative_time: bool) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
-    let start = if has_negative_time { NOT_OPEN } else { start };
-    check(start <= TIMESTAMP_MAX || start == NOT_OPEN)?;
+    check(start <= TIMESTAMP_MAX || start == NOT_OPEN || has_negative_time)?;
     let mut rule = Rule::new(&destination, from_code(code, &Aggregator::ALL)?, Buckets::new(duration_ms, alignment)?);
-    rule.open = (start != NOT_OPEN).then(|| rule.buckets.around(start));
+    rule.open = (start <= TIMESTAMP_MAX).then(|| rule.buckets.around(start));
     let has_flag = version < VERSION_WITH_FLAG || read_flag(source)?;
     rule.accumulator.has_samples = has_flag && rule.open.is_some();
     let (state, content) = read_state(source, &rule)?;
     if version < VERSION_WITH_SHORT_STATES && matches!(state, State::Count(_) | State::Sum(_) | State::Last(_)) {
         source.integer()?;
-    }
-    if has_negative_time {
-        return Ok((rule, Content::Garbled));
     }
     // Ignore an empty state, except that of `twa`: it can hold the last sample of the previous bucket.
     let is_open_curve = rule.open.is_some() && matches!(state, State::Curve(_));

@@ -1,0 +1,55 @@
+//! Samples with negative timestamps. TS.INCRBY of Redis accepts them.
+//!
+//! As in Redis, such a timestamp is an unsigned number above [`TIMESTAMP_MAX`], so its sample comes after all others.
+//! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges, deletes and rules skip them.
+//! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`].
+
+use crate::accumulator::canonical;
+use crate::storage::{Finder, Samples, drop_expired};
+use crate::{Added, DuplicatePolicy, Error, RuleResults, Sample, Series, TIMESTAMP_MAX};
+
+/// The lowest negative timestamp, as an unsigned number.
+pub(crate) const NEGATIVE_START: u64 = TIMESTAMP_MAX + 1;
+
+/// Returns the form in which a sample with a negative timestamp is stored. Returns `None` for any other sample.
+pub(crate) fn to_stored(sample: Sample) -> Option<Sample> {
+    Some(Sample { timestamp: sample.timestamp.checked_sub(NEGATIVE_START)?, ..sample })
+}
+
+fn from_stored(stored: Sample) -> Sample {
+    Sample { timestamp: stored.timestamp + NEGATIVE_START, ..stored }
+}
+
+impl Series {
+    /// Returns the number of samples with negative timestamps. [`Series::sample_count`] does not include them.
+    pub fn negative_count(&self) -> usize {
+        self.negative.as_deref().map_or(0, Samples::stored_count)
+    }
+
+    /// Like [`Series::oldest`], but includes the samples with negative timestamps.
+    pub fn first(&self) -> Option<Sample> {
+        self.oldest().or_else(|| Finder::new(self.negative.as_deref()?).first().map(from_stored))
+    }
+
+    /// Like [`Series::newest`], but includes the samples with negative timestamps.
+    pub fn last(&self) -> Option<Sample> {
+        self.last_negative().or(self.newest())
+    }
+
+    pub(crate) fn last_negative(&self) -> Option<Sample> {
+        self.negative.as_deref()?.last().map(from_stored)
+    }
+
+    /// Adds a result of [`to_stored`].
+    #[cold]
+    pub(crate) fn add_negative(&mut self, stored: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
+        let negative = self.negative.get_or_insert_default();
+        negative.upsert(stored, |old| policy.resolve(old, stored.value).map(canonical))?;
+        // No range shows these samples, so only the drop needs their floor.
+        negative.set_floor(self.settings.floor(stored));
+        drop_expired(negative, &self.settings, b"");
+        negative.set_floor(0);
+        self.ignore_base = None;
+        Ok(Added::Stored(RuleResults::default()))
+    }
+}
