@@ -39,12 +39,16 @@ impl Source for Fields<'_> {
 fn with_part(part: &[u8]) -> Result<Series, Error> {
     let mut series = Series::new(Settings::default())?;
     let _ = series.add(Sample { timestamp: 1 << 62, value: 0.0 }, DuplicatePolicy::Block)?;
+    // A part that begins with 0 has negative timestamps.
+    if part.starts_with(&[0]) {
+        let _ = series.add(Sample { timestamp: u64::MAX, value: 0.0 }, DuplicatePolicy::Block)?;
+    }
     series.load_part(part).map(|()| series)
 }
 
 fn check(mut series: Series) {
     let newest = series.newest().map_or(0, |newest| newest.timestamp);
-    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX, u64::MAX] {
+    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX] {
         let _ = series.write_and_trim(b"key", |it| it.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Sum));
     }
     let _ = series.delete(newest, TIMESTAMP_MAX);
@@ -62,6 +66,7 @@ fn check(mut series: Series) {
         copy.load_part(&part).unwrap();
     }
     assert_eq!(copy.sample_count(), series.range(&Query::default(), None).unwrap().len());
+    assert_eq!(copy.count_with_negative(), series.count_with_negative());
     let mut writer = RdbWriter::start(series, b"key", &mut |_| {});
     while writer.step(&mut |_| {}) {}
 }

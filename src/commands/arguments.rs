@@ -12,6 +12,12 @@ pub fn is_word(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
+/// Returns the words after the first `option`. The modules of Redis find an option like this, even among labels.
+#[inline]
+pub fn words_after<'w, 'a>(words: &'w [&'a [u8]], option: &str) -> Option<&'w [&'a [u8]]> {
+    words.iter().position(|word| is_word(word, option)).map(|at| &words[at + 1..])
+}
+
 /// Returns the error for a wrong number of arguments, for a command without subcommands.
 pub fn wrong_arity(args: &[&[u8]]) -> ReplyError {
     ReplyError::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())

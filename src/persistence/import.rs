@@ -4,7 +4,7 @@
 //! unknown or a command fails, the import fails and reports the file and the position. With `aof-load-skip-errors`, it
 //! logs and counts such commands, and continues.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
@@ -70,8 +70,8 @@ pub struct ImportStats {
     pub commands: u64,
     /// Number of commands that failed and were left out.
     pub skipped: u64,
-    /// Number of commands that ran, but can have had another result in Redis.
-    pub inexact: u64,
+    /// Number of keys with a write whose result can differ from that in Redis.
+    pub inexact_keys: u64,
     /// True if the append-only file ended within a command or a transaction. This part was left out.
     pub is_truncated: bool,
 }
@@ -89,8 +89,10 @@ fn read_options(config: &Config) -> RdbReadOptions {
 
 /// Maximum number of empty keys whose names are logged.
 const LOGGED_EMPTY_KEYS_MAX: u64 = 10;
-/// Maximum number of failed commands that are logged, and the same for inexact ones.
+/// Maximum number of failed commands that are logged.
 const LOGGED_SKIPPED_MAX: u64 = 100;
+/// Maximum number of inexact keys whose names are logged.
+const LOGGED_INEXACT_KEYS_MAX: usize = 100;
 
 /// Finds the data set of Redis in a directory, with the file names in the configuration. If `appendonly` is on, prefers
 /// append-only files to a snapshot, like Redis. Exception: the snapshot wins if it was started after the last change of
@@ -369,11 +371,7 @@ impl std::fmt::Display for ImportStats {
                 write!(out, ", {count} {what} ones left out")?;
             }
         }
-        for (count, what) in [
-            (self.commands, "commands"),
-            (self.skipped, "failed commands left out"),
-            (self.inexact, "commands that can have another result than in Redis"),
-        ] {
+        for (count, what) in [(self.commands, "commands"), (self.skipped, "failed commands left out")] {
             if count > 0 {
                 write!(out, ", {count} {what}")?;
             }
@@ -561,6 +559,7 @@ impl<'e> Importer<'e> {
                 AofEvent::End => break,
             }
         }
+        self.report_inexact_keys();
         module_keys.remove_existing(&self.engine.keyspace);
         if !self.config.rdb_load_skip_modules {
             if !self.config.aof_load_skip_errors {
@@ -715,22 +714,25 @@ impl<'e> Importer<'e> {
         self.session.waits_for_locks = true;
         self.executor.run(&mut self.session, &batch, &mut reply);
         self.stats.commands += 1;
-        self.count_if_inexact();
         copy_check::take_failures(&mut self.session)
     }
 
-    /// Counts and logs the last command if it can have had another result in Redis.
-    fn count_if_inexact(&mut self) {
-        let keys = BTreeSet::from_iter(self.session.inexact_keys.drain(..));
-        for key in keys.iter().filter(|_| self.stats.inexact < LOGGED_SKIPPED_MAX) {
+    /// Counts and logs the keys that can differ from Redis.
+    fn report_inexact_keys(&mut self) {
+        let keys = &self.session.inexact_keys;
+        for (db, key) in keys.iter().take(LOGGED_INEXACT_KEYS_MAX) {
+            tracing::warn!("The key \"{}\" in database {db} can differ from Redis.", user_data::shown(key));
+        }
+        if let Some(rest @ 1..) = keys.len().checked_sub(LOGGED_INEXACT_KEYS_MAX) {
+            tracing::warn!("So can {rest} more.");
+        }
+        if !keys.is_empty() {
             tracing::warn!(
-                "Command {} of the import can have another result than in Redis, for the key \"{}\" or its rules. For an \
-                 exact copy, send BGREWRITEAOF to Redis, and import its new files.",
-                self.stats.commands,
-                user_data::shown(key)
+                "Append-only files lack the results of some writes, such as the time of TS.INCRBY. For an exact copy, \
+                 save a snapshot on the running Redis, and import it into a new directory."
             );
         }
-        self.stats.inexact += u64::from(!keys.is_empty());
+        self.stats.inexact_keys = keys.len() as u64;
     }
 
     /// Counts a failed command of the file `place` as skipped, if the user has allowed this. Otherwise fails.
@@ -749,7 +751,7 @@ impl<'e> Importer<'e> {
         if failure.cause == FailureCause::OtherMeaning {
             text += ". Send BGREWRITEAOF to that server, and import its new files";
             if self.session.json_dialect == Dialect::Unknown {
-                text += ". Or set \"aof-load-json-dialect\" to that server: redis8, redis-stack or valkey-json";
+                text += ". For JSON, you can instead set \"aof-load-json-dialect\" to that server: redis8, redis-stack or valkey-json";
             }
         }
         match failure.cause {

@@ -63,7 +63,7 @@ impl FailureCause {
             Some(FailureCause::ServerState)
         } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
             Some(FailureCause::MissingDatabase)
-        } else if error.bytes() == Error::OtherMeaning.to_string().as_bytes() {
+        } else if error.bytes().starts_with(Error::OtherMeaning.to_string().as_bytes()) {
             Some(FailureCause::OtherMeaning)
         } else {
             Some(FailureCause::Command)

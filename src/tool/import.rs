@@ -11,7 +11,7 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
-use crate::config::{self, CommandLine, Config, LiveConfig};
+use crate::config::{self, CommandLine, Config, LiveConfig, write_defaults};
 use crate::engine::Engine;
 use crate::execution::{CommandLookup, registry};
 use crate::persistence::LOG_DIRECTORY;
@@ -27,6 +27,9 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// Reads an RDB file (dump.rdb) or append-only files (appendonlydir), and does not change them. When the command ends,
 /// all data is synced to the disk. If it fails, it leaves no files. It also fails if the data directory already has a
 /// log.
+///
+/// Some writes to time series and filters can have another result than in Redis. Then the command names their keys, and
+/// ends with exit code 1.
 ///
 /// To use the imported data, start a server with --dir DIR --appendonly yes.
 #[derive(clap::Args)]
@@ -47,7 +50,7 @@ pub struct ImportArguments {
     /// Leave out and list the data of modules, and end with exit code 1 if there are such keys
     #[arg(long)]
     skip_modules: bool,
-    /// The configuration file of the server that wrote the data, for directives such as rename-command
+    /// The configuration file of the server that wrote the data, for directives such as rename-command and ts-*
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -57,6 +60,7 @@ fn import_config(arguments: &ImportArguments) -> Result<Config, ToolError> {
     let command_line = CommandLine { file: arguments.config.clone(), ..CommandLine::default() };
     let given = config::load(&command_line, &mut std::io::empty()).map_err(|error| error.to_string())?.config;
     CommandLookup::with_renames(&given).map_err(String::from)?;
+    let base = write_defaults::replace(&lenient_config(), &write_defaults::changed_words(&given));
     Ok(Config {
         aof_load_skip_errors: arguments.skip_errors || given.aof_load_skip_errors,
         rdb_load_skip_modules: arguments.skip_modules || given.rdb_load_skip_modules,
@@ -67,7 +71,7 @@ fn import_config(arguments: &ImportArguments) -> Result<Config, ToolError> {
         rdb_version_check: given.rdb_version_check,
         rdbchecksum: given.rdbchecksum,
         rename_command: given.rename_command,
-        ..lenient_config()
+        ..base
     })
 }
 
@@ -102,8 +106,8 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     if stats.skipped > 0 {
         println!("{} left out.", counted(stats.skipped, "command failed and was", "commands failed and were"));
     }
-    if stats.inexact > 0 {
-        println!("{} can have another result than in Redis.", counted(stats.inexact, "command", "commands"));
+    if stats.inexact_keys > 0 {
+        println!("{} can differ from Redis.", counted(stats.inexact_keys, "key", "keys"));
     }
     if stats.module_keys > 0 {
         println!("{} left out.", counted(stats.module_keys, "key of a module was", "keys of modules were"));
@@ -112,7 +116,7 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     if databases > Config::default().databases {
         println!("The server needs \"databases {databases}\".");
     }
-    Ok(if stats.is_truncated || stats.skipped + stats.module_keys > 0 {
+    Ok(if stats.is_truncated || stats.skipped + stats.module_keys + stats.inexact_keys > 0 {
         ToolStatus::Incomplete
     } else {
         ToolStatus::Intact

@@ -337,6 +337,8 @@ def check_accepted_writes(binary, modules, random):
                 assert int(cairn.client("DBSIZE")) >= key_count
                 failures = [line for line in cairn.log().splitlines() if "The command is left out" in line]
                 assert all("Send BGREWRITEAOF" in line for line in failures), failures
+                # The log has only the first 100 failures, and they must be rare.
+                assert len(failures) < 100, failures
                 for key, payload in payloads.items():
                     cairn.client("RESTORE", key, 0, payload, "REPLACE")
 

@@ -410,9 +410,9 @@ fn samples_of_redis_with_negative_timestamps_are_kept() {
     check(&mut Server::start_on(&commands, &[]).kill_and_restart(&commands, &[]).client(), conversation);
 }
 
-/// Runs `cairn import` for an append-only file with these commands.
-fn import(lines: &str, options: &[&str]) -> ToolOutput {
-    let (directory, mut commands) = (Directory::new(), Vec::new());
+/// Runs `cairn import` for an append-only file with these commands. The result is in the subdirectory `data`.
+fn import(directory: &Directory, lines: &str, options: &[&str]) -> ToolOutput {
+    let mut commands = Vec::new();
     lines.split(',').for_each(|line| cairn::resp::write_command(&mut commands, &Vec::from_iter(line.split(' '))));
     fs::write(directory.path("file"), commands).unwrap();
     cairn(&[&["import", "--aof", &directory.text("file"), "--into", &directory.text("data")], options].concat())
@@ -422,23 +422,37 @@ fn import(lines: &str, options: &[&str]) -> ToolOutput {
 #[test]
 fn an_import_fails_if_a_write_of_redis_does_not_fit_the_samples() {
     let start = "TS.CREATE a RETENTION 15,TS.CREATE b,TS.CREATERULE a b AGGREGATION sum 10,TS.ADD a 200 nan";
-    for write in ["TS.ADD a 1 1", "TS.MADD a 200 4", "TS.INCRBY a 1 TIMESTAMP 190", "TS.DECRBY a 1", "TS.DEL a 1 195"] {
-        import(&format!("{start},{write}"), &[]).expect(2, "(command 5 of the import). Send BGREWRITEAOF");
+    let writes = ["TS.ADD a 1 1", "TS.MADD a 200 4", "TS.INCRBY a 1 TIMESTAMP 190", "TS.DECRBY a 1", "TS.DEL a 1 200"];
+    let directory = Directory::new();
+    for write in writes {
+        let output = import(&directory, &format!("{start},{write}"), &[]);
+        output.expect(2, "for the key \"a\" (command 5 of the import). Send BGREWRITEAOF");
     }
-    import(&format!("{start},TS.ADD a 1 1"), &["--skip-errors"]).expect(1, "1 command failed");
+    import(&directory, &format!("{start},{}", writes.join(",")), &["--skip-errors"]).expect(1, "5 commands failed");
+    check(&mut directory.serve("data", &[]).client(), "TS.RANGE a - + => [[:200 +NaN]]");
 }
 
 #[test]
-fn an_import_reports_a_write_that_can_have_another_result_in_redis() {
-    let output = import("TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.ADD a 300 3", &[]);
-    assert!(output.error.contains("Command 3 of the import can have another result than in Redis, for the key \"a\""));
-    output.expect(0, "1 command can have another result");
+fn an_import_names_the_keys_that_can_differ_from_redis() {
+    let lines = "TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.INCRBY b 1 TIMESTAMP 5,\
+        SELECT 3,TS.ADD c 9000000000000000 1,TS.INCRBY c 1,TS.INCRBY c 1 TIMESTAMP *";
+    let directory = Directory::new();
+    let output = import(&directory, lines, &[]);
+    for part in ["\"a\" in database 0 can differ", "\"c\" in database 3 can differ", "2 keys can differ"] {
+        output.expect(1, part);
+    }
+    // The clock of Redis can be ahead of that of Cairn.
+    check(&mut directory.serve("data", &[]).client(), "SELECT 3\nTS.RANGE c - + => [[:9000000000000000 +3]]");
 }
 
-/// The clock of Redis can be ahead of that of Cairn.
 #[test]
-fn an_imported_increment_without_a_timestamp_is_never_late() {
-    import("TS.ADD a 9000000000000000 1,TS.INCRBY a 1", &[]).expect(0, "has 1 key");
+fn an_import_uses_the_defaults_in_the_configuration_of_redis() {
+    let directory = Directory::new();
+    let config = "ts-compaction-policy max:1s:0\nts-duplicate-policy sum\nbf-initial-size 5000";
+    fs::write(directory.path("redis.conf"), config).unwrap();
+    let lines = "TS.ADD a 1 1,TS.ADD a 1 2,TS.ADD a 2000 0,BF.ADD b x";
+    import(&directory, lines, &["--config", &directory.text("redis.conf")]).expect(0, "has 3 keys");
+    check(&mut directory.serve("data", &[]).client(), "TS.GET a_MAX_1000 => [:0 +3]\nBF.INFO b CAPACITY => [:5000]");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! As in Redis, such a timestamp is an unsigned number above [`TIMESTAMP_MAX`], so its sample comes after all others.
 //! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges, deletes and rules skip them.
-//! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`].
+//! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`]. The retention applies to them
+//! separately, so the other samples stay.
 
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
@@ -21,34 +22,37 @@ fn from_stored(stored: Sample) -> Sample {
 }
 
 impl Series {
-    /// Returns the number of samples with negative timestamps. [`Series::sample_count`] does not include them.
-    pub fn negative_count(&self) -> usize {
-        self.negative.as_deref().map_or(0, Samples::stored_count)
+    pub fn has_negative_time(&self) -> bool {
+        self.negative.is_some()
+    }
+
+    /// Like [`Series::sample_count`], but includes the samples with negative timestamps.
+    pub fn count_with_negative(&self) -> usize {
+        self.sample_count() + self.negative.as_deref().map_or(0, Samples::stored_count)
     }
 
     /// Like [`Series::oldest`], but includes the samples with negative timestamps.
-    pub fn first(&self) -> Option<Sample> {
+    pub fn oldest_with_negative(&self) -> Option<Sample> {
         self.oldest().or_else(|| Finder::new(self.negative.as_deref()?).first().map(from_stored))
     }
 
     /// Like [`Series::newest`], but includes the samples with negative timestamps.
-    pub fn last(&self) -> Option<Sample> {
-        self.last_negative().or(self.newest())
-    }
-
-    pub(crate) fn last_negative(&self) -> Option<Sample> {
-        self.negative.as_deref()?.last().map(from_stored)
+    pub fn newest_with_negative(&self) -> Option<Sample> {
+        self.negative.as_deref().and_then(Samples::last).map(from_stored).or(self.newest())
     }
 
     /// Adds a result of [`to_stored`].
     #[cold]
     pub(crate) fn add_negative(&mut self, stored: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
         let negative = self.negative.get_or_insert_default();
+        let is_appended = negative.last().is_none_or(|last| last.timestamp < stored.timestamp);
         negative.upsert(stored, |old| policy.resolve(old, stored.value).map(canonical))?;
-        // No range shows these samples, so only the drop needs their floor.
-        negative.set_floor(self.settings.floor(stored));
-        drop_expired(negative, &self.settings, b"");
-        negative.set_floor(0);
+        if is_appended {
+            // No range shows these samples, so only the drop needs their floor.
+            negative.set_floor(self.settings.floor(stored));
+            drop_expired(negative, &self.settings, b"");
+            negative.set_floor(0);
+        }
         self.ignore_base = None;
         Ok(Added::Stored(RuleResults::default()))
     }

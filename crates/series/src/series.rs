@@ -17,7 +17,7 @@ use crate::{
 pub struct Series {
     pub(crate) settings: Settings,
     pub(crate) samples: Samples,
-    /// See `negative.rs`. `None` if there are no such samples.
+    /// The samples with negative timestamps. `None` if there are none.
     pub(crate) negative: Option<Box<Samples>>,
     /// Key of the series whose rule writes to this series.
     pub(crate) source: Option<Arc<[u8]>>,
@@ -180,18 +180,18 @@ impl Series {
             .chain(rule.into_iter().flatten())
     }
 
-    /// Returns a sample whose value is the [last](Series::last) value plus `amount`. An empty series counts as 0.
+    /// Returns a sample whose value is the newest value plus `amount`. An empty series counts as 0.
     /// The caller adds it with [`DuplicatePolicy::Last`].
     pub fn incremented(&self, timestamp: u64, amount: f64) -> Result<Sample, Error> {
         check(!amount.is_nan())?;
-        let last = self.last().unwrap_or(Sample { timestamp: 0, value: 0.0 });
-        if timestamp < last.timestamp {
+        let newest = self.newest_with_negative().unwrap_or(Sample { timestamp: 0, value: 0.0 });
+        if timestamp < newest.timestamp {
             return Err(Error::LateIncrement);
         }
-        if last.value.is_nan() {
+        if newest.value.is_nan() {
             return Err(Error::NanIncrement);
         }
-        Ok(Sample { timestamp, value: canonical(last.value + amount) })
+        Ok(Sample { timestamp, value: canonical(newest.value + amount) })
     }
 
     /// Returns true if the rule cannot compute the bucket of a timestamp again. Then a delete from there on fails.
@@ -247,13 +247,14 @@ impl Series {
 
     /// Returns the sample with which IGNORE compares the next one. The value is NaN if this sample is missing.
     pub(crate) fn base_sample(&self) -> Option<Sample> {
-        let Some(timestamp) = self.ignore_base else { return self.last() };
+        let Some(timestamp) = self.ignore_base else { return self.newest_with_negative() };
         Some(Sample { timestamp, value: self.samples.stored_value(timestamp).unwrap_or(f64::NAN) })
     }
 
     fn set_ignore_base(&mut self, timestamp: Option<u64>) {
         let newest = self.newest().map(|newest| newest.timestamp);
-        self.ignore_base = timestamp.filter(|_| timestamp < newest && self.negative.is_none());
+        // The stored forms recognize negative timestamps by the base sample. So this sample must then be the newest.
+        self.ignore_base = timestamp.filter(|_| timestamp < newest && !self.has_negative_time());
     }
 
     /// Gives a series the samples that were read from its stored form.

@@ -87,12 +87,16 @@ fn full_series(random: &mut Random, encoding: Encoding) -> Series {
 /// Must not panic, whatever the series contains.
 fn exercise(mut series: Series) {
     let newest = series.newest().map_or(0, |newest| newest.timestamp);
-    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX, u64::MAX] {
+    for timestamp in [newest + 1, newest / 2, TIMESTAMP_MAX] {
         let _ = series.add(Sample { timestamp, value: 1.0 }, DuplicatePolicy::Sum);
     }
     let _ = series.delete(newest / 2, TIMESTAMP_MAX);
     assert_eq!(all_bits(&series).len(), series.sample_count());
-    assert_eq!(all_bits(&rebuild(&series.head(), &parts_of(&series)).unwrap()), all_bits(&series));
+    for _ in 0..2 {
+        let copy = rebuild(&series.head(), &parts_of(&series)).unwrap();
+        assert_eq!((all_bits(&copy), copy.count_with_negative()), (all_bits(&series), series.count_with_negative()));
+        let _ = series.add(Sample { timestamp: u64::MAX, value: 1.0 }, DuplicatePolicy::Last);
+    }
 }
 
 #[test]
@@ -762,17 +766,21 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
         let mut series = full_series(&mut random, encoding);
         let shown = all_bits(&series);
         add_negative(&mut series, count, &mut random);
-        let (fields, last) = (fields_of(&series, b"key"), series.last().unwrap());
+        series.add_rule(b"new", Aggregator::Sum, Buckets::new(100, 0).unwrap()).unwrap();
+        let (fields, last) = (fields_of(&series, b"key"), series.newest_with_negative().unwrap());
         assert_eq!(series.incremented(TIMESTAMP_MAX, 1.0), Err(Error::LateIncrement));
         for mut copy in [load(&fields, RDB_VERSION).unwrap(), rebuild(&series.head(), &parts_of(&series)).unwrap()] {
             assert_eq!((all_bits(&copy), fields_of(&copy, b"key")), (shown.clone(), fields.clone()));
             assert_eq!(add(&mut copy, 3000, 1.0), add(&mut series.clone(), 3000, 1.0));
             let _ = copy.delete(0, TIMESTAMP_MAX).unwrap();
             assert_eq!(
-                (copy.negative_count(), copy.first().unwrap().timestamp.cast_signed()),
+                (copy.count_with_negative(), copy.oldest_with_negative().unwrap().timestamp.cast_signed()),
                 (count as usize, -count)
             );
-            assert_eq!((last.timestamp, copy.last().unwrap().value.to_bits()), (u64::MAX, last.value.to_bits()));
+            assert_eq!(
+                (last.timestamp, copy.newest_with_negative().unwrap().value.to_bits()),
+                (u64::MAX, last.value.to_bits())
+            );
         }
         // The description must say that there are such samples.
         let mut damaged = fields.clone();
@@ -785,7 +793,7 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
 fn the_retention_drops_samples_with_negative_timestamps() {
     let mut series = Series::new(Settings { retention_ms: 100, chunk_bytes: 128, ..Settings::default() }).unwrap();
     add_negative(&mut series, 9000, &mut Random::new());
-    assert!((101..2000).contains(&series.negative_count()));
+    assert!((101..2000).contains(&series.count_with_negative()));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use cairn_series::{Error, Series};
 
 use super::peek;
+use crate::base::user_data;
 use crate::commands::redis_copies::{is_imported, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
@@ -12,17 +13,19 @@ pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
     cx.session.relay_buffer.is_some() || (is_imported(cx) && !cx.session.in_script)
 }
 
-/// Returns the reply for an error of a write. If an [accepted](is_accepted) write does not fit the samples, its server
-/// has other ones. For example, Redis keeps fewer expired samples. Only a snapshot of that server can repair this.
-pub(super) fn write_error(cx: &Cx<'_>, error: Error) -> ReplyError {
-    match error {
-        Error::Expired | Error::Duplicate | Error::LateIncrement | Error::NanIncrement | Error::ExpiredBucket
-            if is_accepted(cx) =>
-        {
-            cairn_json::Error::OtherMeaning.into()
-        }
-        _ => error.into(),
-    }
+/// Returns the reply for an error of a write. If an [accepted](is_accepted) write fails here, the server that accepted
+/// it has different samples. For example, Redis keeps fewer expired ones. Only a snapshot of that server repairs this.
+pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
+    let reason = match error {
+        _ if !is_accepted(cx) => return error.into(),
+        Error::Expired | Error::ExpiredBucket => "it is older than the retention",
+        Error::Duplicate => "it is a duplicate (check ts-duplicate-policy)",
+        Error::LateIncrement => "the series has a newer sample",
+        Error::NanIncrement => "the newest value is NaN",
+        _ => return error.into(),
+    };
+    let (meaning, key) = (cairn_json::Error::OtherMeaning, user_data::shown(key));
+    ReplyError::Text(format!("{meaning}. Here {reason}, for the key \"{key}\"").into())
 }
 
 /// Handles an error inside the reply of TS.MADD. A primary and a file have only samples that were accepted.

@@ -14,7 +14,7 @@ use super::options::parse_rule;
 use super::{find, peek};
 use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
-use crate::commands::redis_copies::{note_key_like_option, note_other_result};
+use crate::commands::redis_copies::{note_inexact_key, note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::Engine;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
@@ -147,6 +147,7 @@ fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) ->
 pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults) -> CommandResult {
     if results.may_differ_in_redis {
         note_other_result(cx, source);
+        results.changes.iter().for_each(|change| note_inexact_key(cx, &change.destination));
     }
     for change in results.changes {
         let destination = &change.destination;

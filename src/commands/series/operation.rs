@@ -126,7 +126,7 @@ impl<'a> Operation<'a> {
             let outcome = series_mut(entry).write_and_trim(key, |series| self.apply(series));
             (outcome.as_ref().is_ok_and(|outcome| outcome.ignored.is_none()).into(), outcome)
         });
-        let outcome = outcome?.ok_or(MISSING)?.map_err(|error| write_error(cx, error))?;
+        let outcome = outcome?.ok_or(MISSING)?.map_err(|error| write_error(cx, key, error))?;
         cx.engine().on_newer_write(Feature::TimeSeries);
         Ok(outcome)
     }

@@ -8,7 +8,7 @@ use cairn_series::{
 use super::wrong_arity;
 use crate::base::double::{parse_bound, parse_double};
 use crate::base::number::parse_i64;
-use crate::commands::arguments::is_word;
+use crate::commands::arguments::{is_word, words_after};
 use crate::resp::ReplyError;
 
 /// The words that end the list of SELECTED_LABELS.
@@ -23,12 +23,6 @@ const SELECTED_LABELS_MAX: usize = 50;
 
 pub(super) fn error(text: &str) -> ReplyError {
     ReplyError::Text(format!("ERR TSDB: {text}").into())
-}
-
-/// Returns the words after the first `option`. As in Redis, an option can follow LABELS, and is then a label too.
-#[inline]
-pub(super) fn words_after<'w, 'a>(words: &'w [&'a [u8]], option: &str) -> Option<&'w [&'a [u8]]> {
-    words.iter().position(|word| is_word(word, option)).map(|at| &words[at + 1..])
 }
 
 fn parse_time(text: &[u8]) -> Option<u64> {

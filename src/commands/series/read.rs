@@ -54,7 +54,7 @@ pub(super) fn limit_rows(query: &mut Query, bytes_max: usize) {
 
 /// `latest` is the open bucket of the rule that writes to the series.
 pub(super) fn write_newest(reply: &mut ReplyWriter<'_>, series: &Series, latest: Option<Sample>) {
-    match latest.or(series.last()) {
+    match latest.or(series.newest_with_negative()) {
         Some(Sample { timestamp, value }) => write_row(reply, timestamp.cast_signed(), &[value]),
         None => reply.array(0),
     }
@@ -135,10 +135,12 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, memory_bytes) = (args[1], read(cx, args[1])?.memory_bytes());
     let (links, is_debug) = (Links::lock_valid(cx, key)?, args.get(2).is_some_and(|word| is_word(word, "DEBUG")));
     let (series, reply) = (found(&cx.keyspace, key), &mut cx.reply);
-    let (settings, sample_count) = (series.settings(), series.sample_count() + series.negative_count());
+    let (settings, sample_count) = (series.settings(), series.count_with_negative());
     reply.map(if is_debug { 16 } else { 14 });
     reply.named_counts(&[("totalSamples", sample_count as u64), ("memoryUsage", memory_bytes as u64)]);
-    for (name, sample) in [("firstTimestamp", series.first()), ("lastTimestamp", series.last())] {
+    for (name, sample) in
+        [("firstTimestamp", series.oldest_with_negative()), ("lastTimestamp", series.newest_with_negative())]
+    {
         reply.simple(name);
         reply.integer(sample.map_or(0, |it| it.timestamp.cast_signed()));
     }

@@ -5,13 +5,13 @@ use cairn_series::{
     Aggregator, BUCKETS_MAX, Direction, Error, Filter, Group, Labels, Member, Query, Rows, Sample, Series, group,
 };
 
-use super::options::{ReadOptions, ShownLabels, error, words_after};
+use super::options::{ReadOptions, ShownLabels, error};
 use super::read::{
     REPLY_TOO_LARGE, SHORT_COST_MAX, limit_rows, write_all_labels, write_labels, write_newest, write_rows,
 };
 use super::wrong_arity;
 use crate::commands::REPLY_BYTES_MAX;
-use crate::commands::arguments::is_word;
+use crate::commands::arguments::{is_word, words_after};
 use crate::execution::CommandResult;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 

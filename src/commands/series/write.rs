@@ -8,11 +8,12 @@ use super::copies::{is_accepted, note_refused_sample, write_error};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
-use super::options::{parse_policy, parse_timestamp, parse_value, words_after};
+use super::options::{parse_policy, parse_timestamp, parse_value};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
-use crate::commands::redis_copies::{note_key_like_option, note_other_result};
+use crate::commands::arguments::words_after;
+use crate::commands::redis_copies::{note_inexact_key, note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
@@ -211,15 +212,15 @@ pub fn decrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Result<u64, ReplyError> {
     let now_ms = cx.keyspace.wall_ms;
-    let Some(words) = words_after(options, "TIMESTAMP") else {
-        // The clock of the server that has accepted the increment can be ahead of this one.
-        let newest = if is_accepted(cx) { peek(cx, key).and_then(Series::newest) } else { None };
-        return Ok(newest.map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
-    };
-    let text = words.first().copied().unwrap_or_default();
+    let text = words_after(options, "TIMESTAMP").map_or(&b"*"[..], |words| words.first().copied().unwrap_or_default());
+    if text == b"*" && is_accepted(cx) {
+        // The time of the increment is unknown. The clock of its server can be ahead of this one.
+        note_inexact_key(cx, key);
+        return Ok(peek(cx, key).and_then(Series::newest).map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
+    }
     match parse_i64(text) {
-        // The first such sample blocks all increments with other timestamps for good. So only Redis may add it.
-        Some(negative @ ..0) if cx.session.must_obey() || peek(cx, key).is_some_and(|it| it.negative_count() > 0) => {
+        // After a negative timestamp, a series refuses increments with normal ones. So a client must not add the first.
+        Some(negative @ ..0) if cx.session.must_obey() || peek(cx, key).is_some_and(Series::has_negative_time) => {
             Ok(negative.cast_unsigned())
         }
         _ => parse_timestamp(text, now_ms),
@@ -236,7 +237,7 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     } else {
         create_for_sample(cx, args, options)?;
     }
-    let sample = find(cx, key)?.incremented(timestamp, sign * amount).map_err(|error| write_error(cx, error))?;
+    let sample = find(cx, key)?.incremented(timestamp, sign * amount).map_err(|error| write_error(cx, key, error))?;
     let ignored = store(cx, key, sample, DuplicatePolicy::Last)?;
     if ignored.is_none() {
         note_key_like_option(cx, key, &["TIMESTAMP"]);

@@ -5,9 +5,10 @@ use cairn_sketch::{Chunks, Cuckoo, CuckooSettings, Error, Sketch};
 use super::chunks::{load_chunk, write_chunk};
 use super::{
     BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
-    is_word, parse_in, read, reply_to_each, room, store, wrong_arity,
+    parse_in, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
+use crate::commands::arguments::words_after;
 use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
@@ -54,10 +55,7 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     parse_i64(args[2]).ok_or(ReplyError::new(BAD_CAPACITY))?;
     // As in Redis, an option can be at any position, and only its first value counts.
-    let value_of = |name| {
-        let position = options.iter().position(|word| is_word(word, name))?;
-        Some(options.get(position + 1).copied().unwrap_or_default())
-    };
+    let value_of = |name| words_after(options, name).map(|words| words.first().copied().unwrap_or_default());
     if let Some(value) = value_of("MAXITERATIONS") {
         let errors = ["Couldn't parse MAXITERATIONS", "MAXITERATIONS: value must be in the range [1, 65535]"];
         settings.iterations = parse_in(value, 1..=u16::MAX.into(), errors)? as u16;

@@ -166,7 +166,7 @@ impl CatalogStore {
             Stage::Written => files.transaction_cause = Cause::Reset,
             Stage::CommitFailed => {}
             Stage::Idle | Stage::Begun => {
-                if let Err(error) = files.history.append_reset(&self.current().indexes) {
+                if let Err(error) = files.history.append_reset(&self.current().indexes, clock::unix_ms()) {
                     tracing::warn!("The history of the indexes lacks this CLUSTER RESET: {error}");
                 }
             }

@@ -77,7 +77,7 @@ impl CatalogStore {
                 let (old, new) = (self.committed(), self.current());
                 let appended = match Entry::between(&old.indexes, &new.indexes, time_ms, *transaction_cause) {
                     Some(entry) => history.append(&entry),
-                    None if *transaction_cause == Cause::Reset => history.append_reset(&new.indexes),
+                    None if *transaction_cause == Cause::Reset => history.append_reset(&new.indexes, time_ms),
                     None => Ok(()),
                 };
                 if let Err(error) = appended {

@@ -1,6 +1,7 @@
 //! The state of a client that lasts from one command to the next. Only the client's connection uses it.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -198,8 +199,8 @@ pub struct Session {
     pub slot_import: Option<Arc<SlotImport>>,
     /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.
     pub failures: Vec<CommandFailure>,
-    /// The keys for which the current request of an import can have another result than it had in Redis.
-    pub inexact_keys: Vec<Vec<u8>>,
+    /// The keys with an imported write whose result can differ from that in Redis.
+    pub inexact_keys: BTreeSet<(DbIndex, Vec<u8>)>,
     /// True if the primary or a file has selected a database that this server does not have.
     pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
@@ -279,7 +280,7 @@ impl Session {
             relay_buffer: None,
             slot_import: None,
             failures: Vec::new(),
-            inexact_keys: Vec::new(),
+            inexact_keys: BTreeSet::new(),
             lacks_database: false,
             blocked_on: None,
             unacknowledged: Unacknowledged::default(),

@@ -1,4 +1,4 @@
-//! All samples of a series: sealed blocks, and then an open tail of raw samples. A *chunk* is a block or the tail.
+//! The samples of a series: sealed blocks, and then an open tail of raw samples. A *chunk* is a block or the tail.
 //!
 //! - Timestamps ascend through all chunks.
 //! - The tail has the newest sample. It is empty only if there are no samples.

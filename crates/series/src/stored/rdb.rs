@@ -58,7 +58,7 @@ impl RdbWriter {
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
         };
         let chunk_length = (series.settings.chunk_bytes as usize / sample_bytes).min(STEP_MAX);
-        let count = series.sample_count() + series.negative_count();
+        let count = series.count_with_negative();
         out(Field::Text(key));
         write_description(&series, count, out);
         out(Field::Integer(count.div_ceil(chunk_length).max(1) as u64));
@@ -130,7 +130,7 @@ impl Series {
         let samples = loader.finish();
         for (rule, mut content) in series.rules.iter_mut().zip(contents) {
             // After a negative timestamp, Redis puts all samples into the open bucket, and never closes it.
-            if has_negative_time {
+            if has_negative_time && (rule.open.is_some() || content == Content::Used) {
                 (*rule, content) = (Rule::new(&rule.destination, rule.aggregator(), rule.buckets), Content::Garbled);
             }
             repair(rule, content, &samples, &series.settings);

@@ -87,11 +87,11 @@ impl HistoryWriter {
     }
 
     /// Records a CLUSTER RESET. Does nothing if there have never been indexes.
-    pub fn append_reset(&mut self, current: &Definitions) -> io::Result<()> {
+    pub fn append_reset(&mut self, current: &Definitions, time_ms: u64) -> io::Result<()> {
         if self.history.files.is_empty() {
             return Ok(());
         }
-        self.append(&Entry { cause: Cause::Reset, ..Entry::mark(clock::unix_ms(), Digests::unchanged(current)) })
+        self.append(&Entry { cause: Cause::Reset, ..Entry::mark(time_ms, Digests::unchanged(current)) })
     }
 
     /// Returns the files whose entries are all older than the Unix time `keep_from_ms`. Leaves out the last file.
