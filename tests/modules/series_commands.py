@@ -278,7 +278,7 @@ def check_negative_timestamps(redis, cairn):
     assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
 
     def state(server):
-        lines = ("GET {}", "RANGE {} - +", "INFO {}")
+        lines = ("GET {}", "RANGE {} - +", "INFO {}", "RANGE {}-buckets - +")
         replies = (server.client.raw(*f"TS.{line}".format(key).split()) for key in keys for line in lines)
         return [LAYOUT_FIELDS.sub(rb"\1", reply) for reply in replies]
 
@@ -293,8 +293,10 @@ def check_negative_timestamps(redis, cairn):
     redis.client("FLUSHALL")
     follow(redis, cairn)
     assert state(redis) == expected
-    for key in keys:
-        cairn.client("TS.INCRBY", key, 5, "TIMESTAMP", -1)
+    for key, line in product(keys, ["INCRBY {} 5 TIMESTAMP -1", "ADD {} 47 1", "ADD {} 3 1", "DEL {} 1 12"]):
+        cairn.client(*f"TS.{line}".format(key).split())
+    for line in ["ALTER {} RETENTION 9", "ADD {} 50 1", "DEL {} 47 47", "ALTER {} RETENTION 0"]:
+        cairn.client.raw(*f"TS.{line}".format(keys[0]).split())
     assert cairn.client("WAIT", 1, 30_000) == b"1", redis.log()
     assert state(redis) == state(cairn) != expected
     redis.client("REPLICAOF", "NO", "ONE")

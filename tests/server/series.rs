@@ -398,7 +398,9 @@ fn samples_of_redis_with_negative_timestamps_are_kept() {
         TS.GET raw                    => [:-1 +102]
         TS.INCRBY raw 1               => contains "equal to or higher"
         TS.ADD raw 10 0
-        TS.RANGE sums - +             => [[:0 +7]]
+        TS.RANGE sums - +             => []
+        TS.ALTER raw RETENTION 1000
+        TS.ADD raw 11 0               => contains "older than retention"
         TS.DECRBY new 1 TIMESTAMP -4  => :-4
         DEBUG RELOAD                  => +OK
         TS.MGET FILTER room=hall      => [["new" [] [:-4 +-42]]]

@@ -1,13 +1,15 @@
 //! Samples with negative timestamps. TS.INCRBY of Redis accepts them.
 //!
 //! As in Redis, such a timestamp is an unsigned number above [`TIMESTAMP_MAX`], so its sample comes after all others.
-//! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges, deletes and rules skip them.
-//! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`]. The retention applies to them
-//! separately, so the other samples stay.
+//! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges and deletes skip them.
+//! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`].
+//!
+//! A replica with Redis must get the same data. So after the first such sample, two more things are as in Redis: the
+//! rules of the series stop, and a retention refuses all samples with normal timestamps.
 
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
-use crate::{Added, DuplicatePolicy, Error, RuleResults, Sample, Series, TIMESTAMP_MAX};
+use crate::{DuplicatePolicy, Error, Sample, Series, TIMESTAMP_MAX};
 
 /// The lowest negative timestamp, as an unsigned number.
 pub(crate) const NEGATIVE_START: u64 = TIMESTAMP_MAX + 1;
@@ -28,7 +30,7 @@ impl Series {
 
     /// Like [`Series::sample_count`], but includes the samples with negative timestamps.
     pub fn count_with_negative(&self) -> usize {
-        self.sample_count() + self.negative.as_deref().map_or(0, Samples::stored_count)
+        self.sample_count() + self.negative.as_deref().map_or(0, Samples::len)
     }
 
     /// Like [`Series::oldest`], but includes the samples with negative timestamps.
@@ -41,19 +43,20 @@ impl Series {
         self.negative.as_deref().and_then(Samples::last).map(from_stored).or(self.newest())
     }
 
-    /// Adds a result of [`to_stored`].
+    /// Stores a sample that has a negative timestamp, or whose series has one. It runs no rule.
     #[cold]
-    pub(crate) fn add_negative(&mut self, stored: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
+    pub(crate) fn store_without_rules(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
+        let Some(stored) = to_stored(sample) else {
+            return self.upsert(sample, policy).map(|()| self.update_floor());
+        };
         let negative = self.negative.get_or_insert_default();
         let is_appended = negative.last().is_none_or(|last| last.timestamp < stored.timestamp);
         negative.upsert(stored, |old| policy.resolve(old, stored.value).map(canonical))?;
         if is_appended {
-            // No range shows these samples, so only the drop needs their floor.
             negative.set_floor(self.settings.floor(stored));
             drop_expired(negative, &self.settings, b"");
-            negative.set_floor(0);
         }
         self.ignore_base = None;
-        Ok(Added::Stored(RuleResults::default()))
+        Ok(())
     }
 }

@@ -5,7 +5,6 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
-use crate::negative;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
@@ -114,7 +113,7 @@ impl Series {
 
     /// Adds a sample. The caller chooses the policy: ON_DUPLICATE, or the policy of the series, or that of the server.
     pub fn add(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
-        if sample.timestamp < self.samples.floor() {
+        if sample.timestamp < self.write_floor() {
             return Err(Error::Expired);
         }
         if policy == DuplicatePolicy::Last
@@ -122,8 +121,8 @@ impl Series {
         {
             return Ok(Added::Ignored { newest_timestamp: base.timestamp });
         }
-        if let Some(stored) = negative::to_stored(sample) {
-            return self.add_negative(stored, policy);
+        if self.has_negative_time() || sample.timestamp > TIMESTAMP_MAX {
+            return self.store_without_rules(sample, policy).map(|()| Added::Stored(RuleResults::default()));
         }
         // Redis treats the sample at `ignore_base` as the newest. So a write after it can have another result there.
         let may_differ_in_redis = self.ignore_base.is_some_and(|base| base < sample.timestamp);
@@ -155,7 +154,7 @@ impl Series {
     }
 
     /// Stores a sample at any timestamp. If the timestamp already has a value, the policy applies.
-    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
+    pub(crate) fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
         self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))
     }
 
@@ -196,7 +195,7 @@ impl Series {
 
     /// Returns true if the rule cannot compute the bucket of a timestamp again. Then a delete from there on fails.
     pub fn has_expired_bucket(&self, rule: &Rule, timestamp: u64) -> bool {
-        rule.buckets.around(timestamp).start < self.samples.floor()
+        rule.buckets.around(timestamp).start < self.write_floor()
     }
 
     /// Deletes the samples from the timestamp `from` to the timestamp `to`, including both.
@@ -206,6 +205,9 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
+        if self.has_negative_time() {
+            return Ok(Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() });
+        }
         let outer_values = |rule: &Rule| [from, to].map(|end| rule.closed_value(end, &self.samples));
         let old_values = Vec::from_iter(self.rules.iter().map(outer_values));
         let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
@@ -323,8 +325,18 @@ impl Series {
         count
     }
 
+    /// Returns the lowest timestamp that the retention lets a write change.
+    fn write_floor(&self) -> u64 {
+        match self.negative {
+            None => self.samples.floor(),
+            Some(_) => self.newest_with_negative().map_or(0, |newest| self.settings.floor(newest)),
+        }
+    }
+
     /// Lets the samples expire that are older than the retention, and shows the others.
-    fn update_floor(&mut self) {
-        self.samples.set_floor(self.newest().map_or(0, |newest| self.settings.floor(newest)));
+    pub(crate) fn update_floor(&mut self) {
+        let update = |samples: &mut Samples| samples.set_floor(samples.last().map_or(0, |it| self.settings.floor(it)));
+        update(&mut self.samples);
+        self.negative.as_deref_mut().map(update);
     }
 }

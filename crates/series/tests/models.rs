@@ -771,8 +771,8 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
         assert_eq!(series.incremented(TIMESTAMP_MAX, 1.0), Err(Error::LateIncrement));
         for mut copy in [load(&fields, RDB_VERSION).unwrap(), rebuild(&series.head(), &parts_of(&series)).unwrap()] {
             assert_eq!((all_bits(&copy), fields_of(&copy, b"key")), (shown.clone(), fields.clone()));
-            assert_eq!(add(&mut copy, 3000, 1.0), add(&mut series.clone(), 3000, 1.0));
-            let _ = copy.delete(0, TIMESTAMP_MAX).unwrap();
+            assert_eq!(add(&mut copy, 3000, 1.0), []);
+            assert_eq!(copy.delete(0, TIMESTAMP_MAX).unwrap().rules.changes, []);
             assert_eq!(
                 (copy.count_with_negative(), copy.oldest_with_negative().unwrap().timestamp.cast_signed()),
                 (count as usize, -count)
@@ -793,7 +793,10 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
 fn the_retention_drops_samples_with_negative_timestamps() {
     let mut series = Series::new(Settings { retention_ms: 100, chunk_bytes: 128, ..Settings::default() }).unwrap();
     add_negative(&mut series, 9000, &mut Random::new());
-    assert!((101..2000).contains(&series.count_with_negative()));
+    let mut copy = load(&fields_of(&series, b"key"), RDB_VERSION).unwrap();
+    assert_eq!((series.count_with_negative(), copy.count_with_negative()), (101, 101));
+    copy.alter(Settings::default()).unwrap();
+    assert!((102..2000).contains(&copy.count_with_negative()));
 }
 
 #[test]

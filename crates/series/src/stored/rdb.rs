@@ -18,7 +18,7 @@ use super::{gorilla, rules};
 use crate::negative::{self, NEGATIVE_START};
 use crate::storage::{Loader, Run};
 use crate::{
-    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Rule, Sample, Series, Settings, Source,
+    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Sample, Series, Settings, Source,
     TIMESTAMP_MAX, check,
 };
 
@@ -53,6 +53,7 @@ impl RdbWriter {
     pub fn start(mut series: Series, key: &[u8], out: &mut dyn FnMut(Field<'_>)) -> Self {
         // As in Redis, the chunks also have the expired samples.
         series.samples.set_floor(0);
+        series.negative.iter_mut().for_each(|negative| negative.set_floor(0));
         let sample_bytes = match series.settings.encoding {
             Encoding::Compressed => COMPRESSED_SAMPLE_BYTES,
             Encoding::Uncompressed => PLAIN_SAMPLE_BYTES,
@@ -127,15 +128,14 @@ impl Series {
                 Encoding::Uncompressed => read_plain(source, &mut push)?,
             }
         }
-        let samples = loader.finish();
-        for (rule, mut content) in series.rules.iter_mut().zip(contents) {
-            // After a negative timestamp, Redis puts all samples into the open bucket, and never closes it.
-            if has_negative_time && (rule.open.is_some() || content == Content::Used) {
-                (*rule, content) = (Rule::new(&rule.destination, rule.aggregator(), rule.buckets), Content::Garbled);
+        let (samples, negative) = (loader.finish(), negative.finish());
+        // The rules of a series with negative timestamps never use their open buckets again.
+        if negative.last().is_none() {
+            for (rule, content) in series.rules.iter_mut().zip(contents) {
+                repair(rule, content, &samples, &series.settings);
             }
-            repair(rule, content, &samples, &series.settings);
         }
-        Ok(series.with_samples(samples, negative.finish()))
+        Ok(series.with_samples(samples, negative))
     }
 }
 
