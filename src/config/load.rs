@@ -168,6 +168,8 @@ pub(super) struct ConfigLoader {
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
+    /// The directives that have their own line. As in Redis, an argument of `loadmodule` does not replace them.
+    given_names: HashSet<String>,
     /// Warnings about the settings of modules that Cairn ignores.
     warnings: Vec<String>,
 }
@@ -182,6 +184,7 @@ impl ConfigLoader {
             included_users: HashSet::new(),
             parse_state,
             module_directive: None,
+            given_names: HashSet::new(),
             warnings: Vec::new(),
         }
     }
@@ -244,11 +247,14 @@ impl ConfigLoader {
                 } else if name == "loadmodule" {
                     // A value that only the module accepts must not prevent the start.
                     for (name, value) in super::modules::directives_of(arguments) {
-                        if let Err(reason) = self.apply_directive(name, &[value]) {
+                        if !self.given_names.contains(name)
+                            && let Err(reason) = self.apply_directive(name, &[value])
+                        {
                             self.warnings.push(format!("The argument of loadmodule for {name} is ignored: {reason}"));
                         }
                     }
                 }
+                self.given_names.insert(name);
             }
         }
         Ok(())
@@ -435,6 +441,14 @@ mod tests {
         let loaded = load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text.as_bytes()).unwrap();
         assert!(matches!(&loaded.warnings[..], [only] if only.contains("search-min-prefix is ignored")));
         assert_eq!(loaded.config.search_max_search_results, crate::config::modules::NO_LIMIT);
+    }
+
+    #[test]
+    fn a_directive_wins_over_an_argument_of_its_module() {
+        let (directive, module) = ("bf-initial-size 7", "loadmodule /redisbloom.so INITIAL_SIZE 9");
+        for text in [format!("{directive}\n{module}"), format!("{module}\n{directive}")] {
+            assert_eq!(load_text(&text).unwrap().bf_initial_size, 7);
+        }
     }
 
     #[test]
