@@ -385,6 +385,10 @@ withCluster("the keys", () => {
     await capture("chart");
     await page.getByLabel("Span of the chart").selectOption("Last minute");
     await waitUntil(async () => (await page.locator("#key .line").getAttribute("d")).split("L").length === 62);
+    // Redis can store a negative timestamp. The value is the 8 bytes of a double.
+    line("TS._EDIT temperature ADD -1 aaaaaaaa last\nRENAME temperature negative");
+    await openKey("negative");
+    await see("#key", "Each point is the average of 8 min");
   });
 
   test("filters, sketches and suggestions show what they know", async () => {

@@ -64,6 +64,12 @@ async function readPoints(key, first, last) {
   return { points: await read("ALIGN", first, "AGGREGATION", "avg", bucketMs), note };
 }
 
+/** @param {import("./open_key.js").OpenKey} key */
+async function newestInRange(key) {
+  const [newest] = itemsOf(await key.run("TS.REVRANGE", "-", "+", "COUNT", 1));
+  return newest ? numberOf(itemsOf(newest)[0]) : 0;
+}
+
 /** @param {import("./open_key.js").OpenKey} key @returns {import("./open_key.js").View} */
 export function seriesView(key) {
   const [chart, table] = [new LineChart("Value", decimal, { isLive: false }), elementTable(key, samples(key))];
@@ -89,7 +95,9 @@ export function seriesView(key) {
         Rules: brief(info.get("rules")),
       }),
     );
-    const found = await readPoints(key, Math.max(first, last - Number(spanMs)), last);
+    // TS.INFO can show negative timestamps that came from Redis. No range has them.
+    const end = last >= 0 ? last : await newestInRange(key);
+    const found = await readPoints(key, Math.max(0, first, end - Number(spanMs)), end);
     if (spanMs !== span.value) return;
     chart.show(found.points);
     update(note, found.note);
