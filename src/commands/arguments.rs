@@ -18,6 +18,11 @@ pub fn words_after<'w, 'a>(words: &'w [&'a [u8]], option: &str) -> Option<&'w [&
     words.iter().position(|word| is_word(word, option)).map(|at| &words[at + 1..])
 }
 
+/// Returns the word after the first `option`, or an empty text if `option` is the last word.
+pub fn value_after<'a>(words: &[&'a [u8]], option: &str) -> Option<&'a [u8]> {
+    words_after(words, option).map(|rest| rest.first().copied().unwrap_or_default())
+}
+
 /// Returns the error for a wrong number of arguments, for a command without subcommands.
 pub fn wrong_arity(args: &[&[u8]]) -> ReplyError {
     ReplyError::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())

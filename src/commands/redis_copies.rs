@@ -31,13 +31,13 @@ pub(super) fn note_other_result(cx: &mut Cx<'_>, key: &[u8]) {
     if is_from_redis_primary(cx) {
         report(cx, &cairn_json::Error::OtherMeaning.into());
     }
-    note_inexact_key(cx, key);
+    note_differing_key(cx, key);
 }
 
 /// If the write is imported, lets the import report that this key can differ from Redis.
-pub(super) fn note_inexact_key(cx: &mut Cx<'_>, key: &[u8]) {
+pub(super) fn note_differing_key(cx: &mut Cx<'_>, key: &[u8]) {
     if is_imported(cx) {
-        cx.session.inexact_keys.insert((cx.keyspace.db, key.to_vec()));
+        cx.session.differing_keys.insert((cx.keyspace.db, key.to_vec()));
     }
 }
 

@@ -71,7 +71,7 @@ pub struct ImportStats {
     /// Number of commands that failed and were left out.
     pub skipped: u64,
     /// Number of keys with a write whose result can differ from that in Redis.
-    pub inexact_keys: u64,
+    pub differing_keys: u64,
     /// True if the append-only file ended within a command or a transaction. This part was left out.
     pub is_truncated: bool,
 }
@@ -91,8 +91,8 @@ fn read_options(config: &Config) -> RdbReadOptions {
 const LOGGED_EMPTY_KEYS_MAX: u64 = 10;
 /// Maximum number of failed commands that are logged.
 const LOGGED_SKIPPED_MAX: u64 = 100;
-/// Maximum number of inexact keys whose names are logged.
-const LOGGED_INEXACT_KEYS_MAX: usize = 100;
+/// Maximum number of differing keys whose names are logged.
+const LOGGED_DIFFERING_KEYS_MAX: usize = 100;
 
 /// Finds the data set of Redis in a directory, with the file names in the configuration. If `appendonly` is on, prefers
 /// append-only files to a snapshot, like Redis. Exception: the snapshot wins if it was started after the last change of
@@ -559,7 +559,7 @@ impl<'e> Importer<'e> {
                 AofEvent::End => break,
             }
         }
-        self.report_inexact_keys();
+        self.report_differing_keys();
         module_keys.remove_existing(&self.engine.keyspace);
         if !self.config.rdb_load_skip_modules {
             if !self.config.aof_load_skip_errors {
@@ -718,21 +718,21 @@ impl<'e> Importer<'e> {
     }
 
     /// Counts and logs the keys that can differ from Redis.
-    fn report_inexact_keys(&mut self) {
-        let keys = &self.session.inexact_keys;
-        for (db, key) in keys.iter().take(LOGGED_INEXACT_KEYS_MAX) {
+    fn report_differing_keys(&mut self) {
+        let keys = &self.session.differing_keys;
+        for (db, key) in keys.iter().take(LOGGED_DIFFERING_KEYS_MAX) {
             tracing::warn!("The key \"{}\" in database {db} can differ from Redis.", user_data::shown(key));
         }
-        if let Some(rest @ 1..) = keys.len().checked_sub(LOGGED_INEXACT_KEYS_MAX) {
-            tracing::warn!("So can {rest} more.");
+        if let Some(rest @ 1..) = keys.len().checked_sub(LOGGED_DIFFERING_KEYS_MAX) {
+            tracing::warn!("{rest} more keys can differ from Redis.");
         }
         if !keys.is_empty() {
             tracing::warn!(
-                "Append-only files lack the results of some writes, such as the time of TS.INCRBY. For an exact copy, \
-                 save a snapshot on the running Redis, and import it into a new directory."
+                "Later copies and new names of these keys can differ too. Append-only files lack the results of some \
+                 writes, such as the time of TS.INCRBY. For an exact copy, import a snapshot of Redis into a new directory."
             );
         }
-        self.stats.inexact_keys = keys.len() as u64;
+        self.stats.differing_keys = keys.len() as u64;
     }
 
     /// Counts a failed command of the file `place` as skipped, if the user has allowed this. Otherwise fails.
@@ -751,7 +751,8 @@ impl<'e> Importer<'e> {
         if failure.cause == FailureCause::OtherMeaning {
             text += ". Send BGREWRITEAOF to that server, and import its new files";
             if self.session.json_dialect == Dialect::Unknown {
-                text += ". For JSON, you can instead set \"aof-load-json-dialect\" to that server: redis8, redis-stack or valkey-json";
+                text += ". For JSON, you can instead set \"aof-load-json-dialect\" to that server: redis8, redis-stack or \
+                         valkey-json";
             }
         }
         match failure.cause {

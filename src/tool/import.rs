@@ -106,8 +106,8 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     if stats.skipped > 0 {
         println!("{} left out.", counted(stats.skipped, "command failed and was", "commands failed and were"));
     }
-    if stats.inexact_keys > 0 {
-        println!("{} can differ from Redis.", counted(stats.inexact_keys, "key", "keys"));
+    if stats.differing_keys > 0 {
+        println!("{} can differ from Redis.", counted(stats.differing_keys, "key", "keys"));
     }
     if stats.module_keys > 0 {
         println!("{} left out.", counted(stats.module_keys, "key of a module was", "keys of modules were"));
@@ -116,7 +116,7 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
     if databases > Config::default().databases {
         println!("The server needs \"databases {databases}\".");
     }
-    Ok(if stats.is_truncated || stats.skipped + stats.module_keys + stats.inexact_keys > 0 {
+    Ok(if stats.is_truncated || stats.skipped + stats.module_keys + stats.differing_keys > 0 {
         ToolStatus::Incomplete
     } else {
         ToolStatus::Intact

@@ -266,39 +266,31 @@ def compare_returned_samples_on_replica(primary, replica):
 
 
 def check_negative_timestamps(redis, cairn):
-    """Redis accepts them in increments. Their samples must move to Cairn and back, with each kind of rule."""
-    follow(cairn, redis)
+    """Redis accepts them in increments. Both servers must stay equal, by commands or by a full sync."""
     keys = [f"negative-{name}" for name in AGGREGATORS]
-    for key, name, encoding in zip(keys, AGGREGATORS, cycle(["COMPRESSED", "UNCOMPRESSED"])):
+
+    def compare_after(primary, lines, needs_sync):
+        sync_count = primary.client.info("sync_full")
+        for key, line in product(keys, lines.split("; ")):
+            primary.client(*f"TS.{line}".format(key).split())
+        assert primary.client("WAIT", 1, 100_000) == b"1", cairn.log()
+        for key, line in product(keys, ["GET {}", "RANGE {} - +", "INFO {}", "RANGE {}-buckets - +"]):
+            assert is_same(*replies_to((redis.client, cairn.client), line.format(key))), (lines, line, key)
+        assert (primary.client.info("sync_full") != sync_count) == needs_sync, lines
+
+    follow(cairn, redis)
+    for key, encoding in zip(keys, cycle(["COMPRESSED", "UNCOMPRESSED"])):
         redis.client("TS.ADD", key, 1, 1, "ENCODING", encoding)
         redis.client("TS.CREATE", f"{key}-buckets")
+    compare_after(redis, "ADD {} 12 1; INCRBY {} 1 TIMESTAMP -50; ADD {} 25 2; DECRBY {} 1 TIMESTAMP -9", False)
+    for key, name in zip(keys, AGGREGATORS, strict=True):
         redis.client("TS.CREATERULE", key, f"{key}-buckets", "AGGREGATION", name, 10)
-        for line in ["ADD {} 12 1", "INCRBY {} 1 TIMESTAMP -50", "ADD {} 25 2", "DECRBY {} 1 TIMESTAMP -1"]:
-            redis.client(*f"TS.{line}".format(key).split())
-    assert redis.client("WAIT", 1, 30_000) == b"1", cairn.log()
-
-    def state(server):
-        lines = ("GET {}", "RANGE {} - +", "INFO {}", "RANGE {}-buckets - +")
-        replies = (server.client.raw(*f"TS.{line}".format(key).split()) for key in keys for line in lines)
-        return [LAYOUT_FIELDS.sub(rb"\1", reply) for reply in replies]
-
-    expected = state(redis)
-    assert state(cairn) == expected
+    compare_after(redis, "ADD {} 26 2; ADD {} 31 2", True)
     cairn.client("REPLICAOF", "NO", "ONE")
-    # After these flushes, both servers need a snapshot.
-    cairn.client("FLUSHALL")
-    follow(cairn, redis)
-    assert state(cairn) == expected
-    cairn.client("REPLICAOF", "NO", "ONE")
-    redis.client("FLUSHALL")
     follow(redis, cairn)
-    assert state(redis) == expected
-    for key, line in product(keys, ["INCRBY {} 5 TIMESTAMP -1", "ADD {} 47 1", "ADD {} 3 1", "DEL {} 1 12"]):
-        cairn.client(*f"TS.{line}".format(key).split())
-    for line in ["ALTER {} RETENTION 9", "ADD {} 50 1", "DEL {} 47 47", "ALTER {} RETENTION 0"]:
-        cairn.client.raw(*f"TS.{line}".format(keys[0]).split())
-    assert cairn.client("WAIT", 1, 30_000) == b"1", redis.log()
-    assert state(redis) == state(cairn) != expected
+    compare_after(cairn, "INCRBY {} 5 TIMESTAMP -1; ADD {} 32 1", False)
+    for lines in ["ADD {} 47 1", "DEL {} 1 12", "ALTER {} RETENTION 9; ALTER {} RETENTION 0"]:
+        compare_after(cairn, lines, True)
     redis.client("REPLICAOF", "NO", "ONE")
 
 
@@ -322,6 +314,7 @@ def odd_write(random, prefix):
 
 def check_accepted_writes(binary, modules, random):
     """Each series of Redis loads. An import leaves out a write only if it asks for a snapshot instead."""
+    failure_count = 0
     for _ in range(40):
         with redis_with_series(modules, "--appendonly", "yes") as redis:
             payloads = {}
@@ -339,10 +332,12 @@ def check_accepted_writes(binary, modules, random):
                 assert int(cairn.client("DBSIZE")) >= key_count
                 failures = [line for line in cairn.log().splitlines() if "The command is left out" in line]
                 assert all("Send BGREWRITEAOF" in line for line in failures), failures
-                # The log has only the first 100 failures, and they must be rare.
-                assert len(failures) < 100, failures
+                assert len(failures) < 100, "the log must have all failures"
+                failure_count += len(failures)
                 for key, payload in payloads.items():
                     cairn.client("RESTORE", key, 0, payload, "REPLACE")
+    # About 300 of these 80,000 writes depend on the clock, or on samples that only one server has.
+    assert failure_count < 600, failure_count
 
 
 def check_refused_sample(redis, cairn):

@@ -398,7 +398,7 @@ fn samples_of_redis_with_negative_timestamps_are_kept() {
         TS.GET raw                    => [:-1 +102]
         TS.INCRBY raw 1               => contains "equal to or higher"
         TS.ADD raw 10 0
-        TS.RANGE sums - +             => []
+        TS.RANGE sums - +             => [[:0 +7]]
         TS.ALTER raw RETENTION 1000
         TS.ADD raw 11 0               => contains "older than retention"
         TS.DECRBY new 1 TIMESTAMP -4  => :-4
@@ -428,7 +428,8 @@ fn an_import_fails_if_a_write_of_redis_does_not_fit_the_samples() {
     let directory = Directory::new();
     for write in writes {
         let output = import(&directory, &format!("{start},{write}"), &[]);
-        output.expect(2, "for the key \"a\" (command 5 of the import). Send BGREWRITEAOF");
+        output.expect(2, "For the key \"a\"");
+        output.expect(2, "(command 5 of the import). Send BGREWRITEAOF");
     }
     import(&directory, &format!("{start},{}", writes.join(",")), &["--skip-errors"]).expect(1, "5 commands failed");
     check(&mut directory.serve("data", &[]).client(), "TS.RANGE a - + => [[:200 +NaN]]");
@@ -437,10 +438,11 @@ fn an_import_fails_if_a_write_of_redis_does_not_fit_the_samples() {
 #[test]
 fn an_import_names_the_keys_that_can_differ_from_redis() {
     let lines = "TS.ADD a 1 1 RETENTION 100,TS.ADD a 200 2,TS.ALTER a RETENTION 0,TS.INCRBY b 1 TIMESTAMP 5,\
-        SELECT 3,TS.ADD c 9000000000000000 1,TS.INCRBY c 1,TS.INCRBY c 1 TIMESTAMP *";
+        SELECT 3,TS.ADD c 9000000000000000 1,TS.CREATE d,TS.CREATERULE c d AGGREGATION sum 10,\
+        TS.INCRBY c 1,TS.INCRBY c 1 TIMESTAMP *";
     let directory = Directory::new();
     let output = import(&directory, lines, &[]);
-    for part in ["\"a\" in database 0 can differ", "\"c\" in database 3 can differ", "2 keys can differ"] {
+    for part in ["\"a\" in database 0 can differ", "\"c\" in database 3", "\"d\" in database 3", "3 keys can differ"] {
         output.expect(1, part);
     }
     // The clock of Redis can be ahead of that of Cairn.

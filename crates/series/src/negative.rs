@@ -1,15 +1,14 @@
 //! Samples with negative timestamps. TS.INCRBY of Redis accepts them.
 //!
 //! As in Redis, such a timestamp is an unsigned number above [`TIMESTAMP_MAX`], so its sample comes after all others.
-//! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges and deletes skip them.
+//! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges, deletes and rules skip them.
 //! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`].
 //!
-//! A replica with Redis must get the same data. So after the first such sample, two more things are as in Redis: the
-//! rules of the series stop, and a retention refuses all samples with normal timestamps.
+//! If such a series has a retention, it refuses samples with normal timestamps. A replica with Redis would drop them.
 
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
-use crate::{DuplicatePolicy, Error, Sample, Series, TIMESTAMP_MAX};
+use crate::{Added, DuplicatePolicy, Error, RuleResults, Sample, Series, TIMESTAMP_MAX};
 
 /// The lowest negative timestamp, as an unsigned number.
 pub(crate) const NEGATIVE_START: u64 = TIMESTAMP_MAX + 1;
@@ -24,7 +23,7 @@ fn from_stored(stored: Sample) -> Sample {
 }
 
 impl Series {
-    pub fn has_negative_time(&self) -> bool {
+    pub fn has_negative_timestamps(&self) -> bool {
         self.negative.is_some()
     }
 
@@ -43,20 +42,20 @@ impl Series {
         self.negative.as_deref().and_then(Samples::last).map(from_stored).or(self.newest())
     }
 
-    /// Stores a sample that has a negative timestamp, or whose series has one. It runs no rule.
+    /// Adds a result of [`to_stored`].
     #[cold]
-    pub(crate) fn store_without_rules(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
-        let Some(stored) = to_stored(sample) else {
-            return self.upsert(sample, policy).map(|()| self.update_floor());
-        };
+    pub(crate) fn add_negative(&mut self, stored: Sample, policy: DuplicatePolicy) -> Result<Added, Error> {
+        // In Redis, the first such sample closes or damages the open buckets.
+        let may_differ_in_redis = !self.has_negative_timestamps() && !self.rules.is_empty();
         let negative = self.negative.get_or_insert_default();
         let is_appended = negative.last().is_none_or(|last| last.timestamp < stored.timestamp);
         negative.upsert(stored, |old| policy.resolve(old, stored.value).map(canonical))?;
         if is_appended {
             negative.set_floor(self.settings.floor(stored));
+            // The key only spreads the drops of many series over time. Few series get here, so they need no key.
             drop_expired(negative, &self.settings, b"");
         }
         self.ignore_base = None;
-        Ok(())
+        Ok(Added::Stored(RuleResults { may_differ_in_redis, ..RuleResults::default() }))
     }
 }

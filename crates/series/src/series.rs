@@ -5,6 +5,7 @@ use std::ptr;
 use std::sync::Arc;
 
 use crate::accumulator::canonical;
+use crate::negative;
 use crate::storage::{Finder, Samples, drop_expired};
 use crate::{
     ARC_BYTES, Aggregator, Buckets, ChunkInfo, DuplicatePolicy, Edit, Error, Rule, RuleResults, Sample, Settings,
@@ -121,8 +122,8 @@ impl Series {
         {
             return Ok(Added::Ignored { newest_timestamp: base.timestamp });
         }
-        if self.has_negative_time() || sample.timestamp > TIMESTAMP_MAX {
-            return self.store_without_rules(sample, policy).map(|()| Added::Stored(RuleResults::default()));
+        if let Some(stored) = negative::to_stored(sample) {
+            return self.add_negative(stored, policy);
         }
         // Redis treats the sample at `ignore_base` as the newest. So a write after it can have another result there.
         let may_differ_in_redis = self.ignore_base.is_some_and(|base| base < sample.timestamp);
@@ -150,11 +151,13 @@ impl Series {
                 self.update_floor();
             }
         }
+        // After a negative timestamp, Redis writes no buckets, or writes them earlier.
+        results.may_differ_in_redis |= self.has_negative_timestamps() && !results.changes.is_empty();
         Ok(Added::Stored(results))
     }
 
     /// Stores a sample at any timestamp. If the timestamp already has a value, the policy applies.
-    pub(crate) fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
+    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<(), Error> {
         self.samples.upsert(sample, |old| policy.resolve(old, sample.value).map(canonical))
     }
 
@@ -205,9 +208,6 @@ impl Series {
             return Err(Error::ExpiredBucket);
         }
         let Some(old_newest) = self.newest().filter(|_| from <= to) else { return Ok(Deleted::default()) };
-        if self.has_negative_time() {
-            return Ok(Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() });
-        }
         let outer_values = |rule: &Rule| [from, to].map(|end| rule.closed_value(end, &self.samples));
         let old_values = Vec::from_iter(self.rules.iter().map(outer_values));
         let mut deleted = Deleted { sample_count: self.remove(&(from..=to)), rules: RuleResults::default() };
@@ -255,8 +255,8 @@ impl Series {
 
     fn set_ignore_base(&mut self, timestamp: Option<u64>) {
         let newest = self.newest().map(|newest| newest.timestamp);
-        // The stored forms recognize negative timestamps by the base sample. So this sample must then be the newest.
-        self.ignore_base = timestamp.filter(|_| timestamp < newest && !self.has_negative_time());
+        // A stored form shows negative timestamps only through its base sample. So such a series has no `ignore_base`.
+        self.ignore_base = timestamp.filter(|_| timestamp < newest && !self.has_negative_timestamps());
     }
 
     /// Gives a series the samples that were read from its stored form.
@@ -334,9 +334,11 @@ impl Series {
     }
 
     /// Lets the samples expire that are older than the retention, and shows the others.
-    pub(crate) fn update_floor(&mut self) {
+    fn update_floor(&mut self) {
         let update = |samples: &mut Samples| samples.set_floor(samples.last().map_or(0, |it| self.settings.floor(it)));
         update(&mut self.samples);
-        self.negative.as_deref_mut().map(update);
+        if let Some(negative) = &mut self.negative {
+            update(negative);
+        }
     }
 }

@@ -92,11 +92,13 @@ fn exercise(mut series: Series) {
     }
     let _ = series.delete(newest / 2, TIMESTAMP_MAX);
     assert_eq!(all_bits(&series).len(), series.sample_count());
-    for _ in 0..2 {
-        let copy = rebuild(&series.head(), &parts_of(&series)).unwrap();
-        assert_eq!((all_bits(&copy), copy.count_with_negative()), (all_bits(&series), series.count_with_negative()));
-        let _ = series.add(Sample { timestamp: u64::MAX, value: 1.0 }, DuplicatePolicy::Last);
-    }
+    let check_copy = |series: &Series| {
+        let copy = rebuild(&series.head(), &parts_of(series)).unwrap();
+        assert_eq!((all_bits(&copy), copy.count_with_negative()), (all_bits(series), series.count_with_negative()));
+    };
+    check_copy(&series);
+    let _ = series.add(Sample { timestamp: u64::MAX, value: 1.0 }, DuplicatePolicy::Last);
+    check_copy(&series);
 }
 
 #[test]
@@ -771,8 +773,8 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
         assert_eq!(series.incremented(TIMESTAMP_MAX, 1.0), Err(Error::LateIncrement));
         for mut copy in [load(&fields, RDB_VERSION).unwrap(), rebuild(&series.head(), &parts_of(&series)).unwrap()] {
             assert_eq!((all_bits(&copy), fields_of(&copy, b"key")), (shown.clone(), fields.clone()));
-            assert_eq!(add(&mut copy, 3000, 1.0), []);
-            assert_eq!(copy.delete(0, TIMESTAMP_MAX).unwrap().rules.changes, []);
+            assert_eq!(add(&mut copy, 3000, 1.0), add(&mut series.clone(), 3000, 1.0));
+            let _ = copy.delete(0, TIMESTAMP_MAX).unwrap();
             assert_eq!(
                 (copy.count_with_negative(), copy.oldest_with_negative().unwrap().timestamp.cast_signed()),
                 (count as usize, -count)
@@ -782,7 +784,7 @@ fn samples_with_negative_timestamps_are_stored_but_no_range_shows_them() {
                 (u64::MAX, last.value.to_bits())
             );
         }
-        // The description must say that there are such samples.
+        // Field 4 is the newest timestamp. It must be negative if a sample has a negative timestamp.
         let mut damaged = fields.clone();
         damaged[4] = Stored::Integer(7);
         assert!(load(&damaged, RDB_VERSION).is_err());

@@ -2,9 +2,10 @@
 
 use cairn_series::{Error, Series};
 
+use super::links::Links;
 use super::peek;
 use crate::base::user_data;
-use crate::commands::redis_copies::{is_imported, note_other_result, report};
+use crate::commands::redis_copies::{is_imported, note_differing_key, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
@@ -18,21 +19,37 @@ pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
 pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
     let reason = match error {
         _ if !is_accepted(cx) => return error.into(),
-        Error::Expired | Error::ExpiredBucket => "it is older than the retention",
-        Error::Duplicate => "it is a duplicate (check ts-duplicate-policy)",
+        Error::Expired | Error::ExpiredBucket => "the timestamp is older than the retention",
+        Error::Duplicate => "it is a duplicate. Check ts-duplicate-policy",
         Error::LateIncrement => "the series has a newer sample",
         Error::NanIncrement => "the newest value is NaN",
         _ => return error.into(),
     };
     let (meaning, key) = (cairn_json::Error::OtherMeaning, user_data::shown(key));
-    ReplyError::Text(format!("{meaning}. Here {reason}, for the key \"{key}\"").into())
+    ReplyError::Text(format!("{meaning}. For the key \"{key}\" on this server, {reason}").into())
 }
 
-/// Handles an error inside the reply of TS.MADD. A primary and a file have only samples that were accepted.
+/// Handles an error inside the reply of TS.MADD. A primary sends only accepted samples, and a file has only these.
 pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
+    // Unlike `is_accepted`, this includes a rewind.
     if cx.session.relay_buffer.is_some() || (cx.session.is_loading_file && !cx.session.in_script) {
         report(cx, error);
     }
+}
+
+/// If the write is imported, lets the import report that a series and its destinations can differ from Redis.
+pub(super) fn note_differing_series(cx: &mut Cx<'_>, key: &[u8]) {
+    if is_imported(cx) {
+        note_differing_key(cx, key);
+        let links = Links::named_by(cx, key).unwrap_or_default();
+        links.destinations.iter().for_each(|destination| note_differing_key(cx, destination));
+    }
+}
+
+/// Like [`note_other_result`], but an import also reports the destinations of the series.
+pub(super) fn note_other_samples(cx: &mut Cx<'_>, key: &[u8]) {
+    note_other_result(cx, key);
+    note_differing_series(cx, key);
 }
 
 /// Runs a change that can show expired samples again. Redis has kept a different number of them.
@@ -43,14 +60,19 @@ pub(super) fn watch_expired_samples<T>(
     deleted_from: Option<u64>,
     change: impl FnOnce(&mut Cx<'_>) -> T,
 ) -> T {
+    // With a negative timestamp, Redis can have dropped any other sample.
+    let has_negative = peek(cx, key).is_some_and(Series::has_negative_timestamps);
     let old_oldest = peek(cx, key).filter(|series| series.has_expired_samples()).and_then(Series::oldest);
     let result = change(cx);
+    if has_negative {
+        note_other_samples(cx, key);
+    }
     let Some((old_oldest, series)) = old_oldest.zip(peek(cx, key)) else { return result };
     let have_returned = series.oldest().is_some_and(|oldest| oldest.timestamp < old_oldest.timestamp);
     // Redis can still have expired samples before the deleted ones. Cairn would not notice their return.
     let only_redis_has_some = !series.has_expired_samples() && deleted_from.is_some_and(|from| from > 0);
     if have_returned || only_redis_has_some {
-        note_other_result(cx, key);
+        note_other_samples(cx, key);
     }
     result
 }

@@ -22,7 +22,8 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
     if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {
         return Err(write_error(cx, key, Error::ExpiredBucket));
-    } else if !expired.is_empty() {
+    }
+    if !expired.is_empty() {
         // A rule without a destination must not prevent the delete.
         links::remove_broken(cx, key, &valid)?;
     }

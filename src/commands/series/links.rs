@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 
 use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
+use super::copies::note_other_samples;
 use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
 use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
-use crate::commands::redis_copies::{note_inexact_key, note_key_like_option, note_other_result};
+use crate::commands::redis_copies::{note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::Engine;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
@@ -146,13 +147,16 @@ fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) ->
 /// Applies the results of the rules of `source`. Their destinations are locked.
 pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults) -> CommandResult {
     if results.may_differ_in_redis {
-        note_other_result(cx, source);
-        results.changes.iter().for_each(|change| note_inexact_key(cx, &change.destination));
+        note_other_samples(cx, source);
     }
     for change in results.changes {
         let destination = &change.destination;
         if let Some(series) = linked_destination(cx, source, destination) {
             let Some(edit) = change.edit_for(series) else { continue };
+            // Redis can refuse or misplace a bucket if the destination has a negative timestamp.
+            if series.has_negative_timestamps() {
+                note_other_result(cx, destination);
+            }
             let has_event = matches!(edit, Edit::Close(_));
             Operation::Apply(edit).run(cx, destination)?;
             note_linked_write(cx, source, destination);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
-use super::copies::{is_accepted, note_refused_sample, write_error};
+use super::copies::{is_accepted, note_differing_series, note_other_samples, note_refused_sample, write_error};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -12,8 +12,8 @@ use super::options::{parse_policy, parse_timestamp, parse_value};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
-use crate::commands::arguments::words_after;
-use crate::commands::redis_copies::{note_inexact_key, note_key_like_option, note_other_result};
+use crate::commands::arguments::{value_after, words_after};
+use crate::commands::redis_copies::note_key_like_option;
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
 use crate::execution::{CommandResult, Cx};
@@ -110,7 +110,7 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
     });
     let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Attempt::Unhandled);
     if may_differ_in_redis {
-        note_other_result(cx, key);
+        note_other_samples(cx, key);
     }
     if let Attempt::Stored(_) = attempt {
         cx.engine().on_newer_write(Feature::TimeSeries);
@@ -212,15 +212,18 @@ pub fn decrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Result<u64, ReplyError> {
     let now_ms = cx.keyspace.wall_ms;
-    let text = words_after(options, "TIMESTAMP").map_or(&b"*"[..], |words| words.first().copied().unwrap_or_default());
+    let text = value_after(options, "TIMESTAMP").unwrap_or(b"*");
     if text == b"*" && is_accepted(cx) {
         // The time of the increment is unknown. The clock of its server can be ahead of this one.
-        note_inexact_key(cx, key);
+        note_differing_series(cx, key);
         return Ok(peek(cx, key).and_then(Series::newest).map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
     }
     match parse_i64(text) {
-        // After a negative timestamp, a series refuses increments with normal ones. So a client must not add the first.
-        Some(negative @ ..0) if cx.session.must_obey() || peek(cx, key).is_some_and(Series::has_negative_time) => {
+        // A negative timestamp blocks all later increments with normal timestamps. So a client may use one only if the
+        // series already has one.
+        Some(negative @ ..0)
+            if cx.session.must_obey() || peek(cx, key).is_some_and(Series::has_negative_timestamps) =>
+        {
             Ok(negative.cast_unsigned())
         }
         _ => parse_timestamp(text, now_ms),

@@ -8,7 +8,7 @@ use super::{
     parse_in, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
-use crate::commands::arguments::words_after;
+use crate::commands::arguments::value_after;
 use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::execution::{CommandResult, Cx};
@@ -55,16 +55,15 @@ pub fn reserve(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     parse_i64(args[2]).ok_or(ReplyError::new(BAD_CAPACITY))?;
     // As in Redis, an option can be at any position, and only its first value counts.
-    let value_of = |name| words_after(options, name).map(|words| words.first().copied().unwrap_or_default());
-    if let Some(value) = value_of("MAXITERATIONS") {
+    if let Some(value) = value_after(options, "MAXITERATIONS") {
         let errors = ["Couldn't parse MAXITERATIONS", "MAXITERATIONS: value must be in the range [1, 65535]"];
         settings.iterations = parse_in(value, 1..=u16::MAX.into(), errors)? as u16;
     }
-    if let Some(value) = value_of("BUCKETSIZE") {
+    if let Some(value) = value_after(options, "BUCKETSIZE") {
         let errors = ["Couldn't parse BUCKETSIZE", "BUCKETSIZE: value must be in the range [1, 255]"];
         settings.bucket_size = parse_in(value, 1..=u8::MAX.into(), errors)? as u8;
     }
-    if let Some(value) = value_of("EXPANSION") {
+    if let Some(value) = value_after(options, "EXPANSION") {
         let errors = ["Couldn't parse EXPANSION", "EXPANSION: value must be in the range [0, 32768]"];
         settings.growth = parse_in(value, 0..=GROWTH_MAX, errors)? as u16;
     }

@@ -200,7 +200,7 @@ pub struct Session {
     /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.
     pub failures: Vec<CommandFailure>,
     /// The keys with an imported write whose result can differ from that in Redis.
-    pub inexact_keys: BTreeSet<(DbIndex, Vec<u8>)>,
+    pub differing_keys: BTreeSet<(DbIndex, Vec<u8>)>,
     /// True if the primary or a file has selected a database that this server does not have.
     pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
@@ -280,7 +280,7 @@ impl Session {
             relay_buffer: None,
             slot_import: None,
             failures: Vec::new(),
-            inexact_keys: BTreeSet::new(),
+            differing_keys: BTreeSet::new(),
             lacks_database: false,
             blocked_on: None,
             unacknowledged: Unacknowledged::default(),

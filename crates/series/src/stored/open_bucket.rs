@@ -11,6 +11,8 @@
 //! - If the state is wrong, it computes it from all stored samples, like `Rule::accumulate_open`.
 //! - If it cannot decide, the count stays without its flag. If a usable sample follows, it continues as in Redis.
 //!   Otherwise `Rule::close` counts all stored samples.
+//!
+//! In a series with negative timestamps, the state of an open bucket always counts as wrong.
 
 use std::ops::Range;
 

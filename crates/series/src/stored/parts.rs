@@ -47,10 +47,10 @@ impl Series {
     pub fn from_head(head: &[u8]) -> Result<Self, Error> {
         let mut head = Head { rest: head };
         check(take(&mut head.rest)? == [VERSION])?;
-        let Description { series, has_negative_time, .. } = read_description(&mut head, DESCRIPTION_VERSION)?;
+        let Description { series, has_negative_timestamps, .. } = read_description(&mut head, DESCRIPTION_VERSION)?;
         let samples = head.tail()?;
-        let negative = if has_negative_time { head.tail()? } else { Samples::default() };
-        check(head.rest.is_empty() && negative.last().is_some() == has_negative_time)?;
+        let negative = if has_negative_timestamps { head.tail()? } else { Samples::default() };
+        check(head.rest.is_empty() && negative.last().is_some() == has_negative_timestamps)?;
         Ok(series.with_samples(samples, negative))
     }
 

@@ -18,7 +18,7 @@ use super::{gorilla, rules};
 use crate::negative::{self, NEGATIVE_START};
 use crate::storage::{Loader, Run};
 use crate::{
-    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Sample, Series, Settings, Source,
+    Direction, DuplicatePolicy, Encoding, Error, Field, Ignore, Labels, Rule, Sample, Series, Settings, Source,
     TIMESTAMP_MAX, check,
 };
 
@@ -116,10 +116,10 @@ impl Series {
     pub fn read_rdb(source: &mut impl Source, version: u8) -> Result<Self, Error> {
         check((RDB_VERSION_MIN..=RDB_VERSION).contains(&version))?;
         source.text()?;
-        let Description { mut series, contents, has_negative_time } = read_description(source, version)?;
+        let Description { mut series, contents, has_negative_timestamps } = read_description(source, version)?;
         let (mut loader, mut negative) = (Loader::default(), Loader::default());
         let mut push = |sample: Sample| match negative::to_stored(sample) {
-            Some(stored) if has_negative_time => negative.push(stored),
+            Some(stored) if has_negative_timestamps => negative.push(stored),
             _ => loader.push(sample),
         };
         for _ in 0..source.integer()? {
@@ -129,11 +129,12 @@ impl Series {
             }
         }
         let (samples, negative) = (loader.finish(), negative.finish());
-        // The rules of a series with negative timestamps never use their open buckets again.
-        if negative.last().is_none() {
-            for (rule, content) in series.rules.iter_mut().zip(contents) {
-                repair(rule, content, &samples, &series.settings);
+        for (rule, mut content) in series.rules.iter_mut().zip(contents) {
+            // After a negative timestamp, Redis can put any sample into the open bucket.
+            if has_negative_timestamps && (rule.open.is_some() || content == Content::Used) {
+                (*rule, content) = (Rule::new(&rule.destination, rule.aggregator(), rule.buckets), Content::Garbled);
             }
+            repair(rule, content, &samples, &series.settings);
         }
         Ok(series.with_samples(samples, negative))
     }
@@ -165,15 +166,15 @@ pub(super) struct Description {
     pub(super) series: Series,
     /// One entry for each rule, in the order of the rules.
     contents: Vec<Content>,
-    /// True if the series has samples with negative timestamps.
-    pub(super) has_negative_time: bool,
+    /// True if the "newest" fields have a negative timestamp.
+    pub(super) has_negative_timestamps: bool,
 }
 
 pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<Description, Error> {
     let [retention_ms, chunk_bytes, encoding, newest_timestamp] = read_integers(source)?;
     source.double()?;
     let [_sample_count, policy] = read_integers(source)?;
-    let has_negative_time = newest_timestamp > TIMESTAMP_MAX;
+    let has_negative_timestamps = newest_timestamp > TIMESTAMP_MAX;
     let source_key = read_flag(source)?.then(|| source.text()).transpose()?;
     let ignore = match version {
         VERSION_WITH_IGNORE.. => Ignore { time_ms: source.integer()?, value: source.double()? },
@@ -196,12 +197,12 @@ pub(super) fn read_description(source: &mut impl Source, version: u8) -> Result<
     series.set_source(source_key.as_deref());
     let mut contents = Vec::new();
     for _ in 0..source.integer()? {
-        let (rule, content) = rules::read(source, version, has_negative_time)?;
+        let (rule, content) = rules::read(source, version, has_negative_timestamps)?;
         contents.push(content);
         series.rules.push(rule);
     }
     series.rules.shrink_to_fit();
-    Ok(Description { series, contents, has_negative_time })
+    Ok(Description { series, contents, has_negative_timestamps })
 }
 
 fn write_plain(timestamps: &[u64], values: &[f64], bytes_min: usize, out: Out<'_>) {

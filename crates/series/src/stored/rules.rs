@@ -63,11 +63,15 @@ pub(super) fn write(rule: &Rule, out: Out<'_>) {
 }
 
 /// Reads a rule, but does not repair it. The second result says whether its state has samples.
-/// With `has_negative_time`, the start of the open bucket can be negative. The rule then has no open bucket.
-pub(super) fn read(source: &mut impl Source, version: u8, has_negative_time: bool) -> Result<(Rule, Content), Error> {
+/// If `has_negative_timestamps` is true, accepts a negative start. A rule with such a start has no open bucket.
+pub(super) fn read(
+    source: &mut impl Source,
+    version: u8,
+    has_negative_timestamps: bool,
+) -> Result<(Rule, Content), Error> {
     let destination = source.text()?;
     let [duration_ms, alignment, code, start] = read_integers(source)?;
-    check(start <= TIMESTAMP_MAX || start == NOT_OPEN || has_negative_time)?;
+    check(start <= TIMESTAMP_MAX || start == NOT_OPEN || has_negative_timestamps)?;
     let mut rule = Rule::new(&destination, from_code(code, &Aggregator::ALL)?, Buckets::new(duration_ms, alignment)?);
     rule.open = (start <= TIMESTAMP_MAX).then(|| rule.buckets.around(start));
     let has_flag = version < VERSION_WITH_FLAG || read_flag(source)?;
