@@ -12,7 +12,7 @@ pub fn is_word(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// Returns the words after the first `option`. The modules of Redis find an option like this, even among labels.
+/// Returns the words after the first `option`. As in the modules of Redis, the option can be at any position.
 #[inline]
 pub fn words_after<'w, 'a>(words: &'w [&'a [u8]], option: &str) -> Option<&'w [&'a [u8]]> {
     words.iter().position(|word| is_word(word, option)).map(|at| &words[at + 1..])

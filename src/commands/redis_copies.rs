@@ -31,11 +31,11 @@ pub(super) fn note_other_result(cx: &mut Cx<'_>, key: &[u8]) {
     if is_from_redis_primary(cx) {
         report(cx, &cairn_json::Error::OtherMeaning.into());
     }
-    note_differing_key(cx, key);
+    flag_imported_key(cx, key);
 }
 
 /// If the write is imported, lets the import report that this key can differ from Redis.
-pub(super) fn note_differing_key(cx: &mut Cx<'_>, key: &[u8]) {
+pub(super) fn flag_imported_key(cx: &mut Cx<'_>, key: &[u8]) {
     if is_imported(cx) {
         cx.session.differing_keys.insert((cx.keyspace.db, key.to_vec()));
     }

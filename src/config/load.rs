@@ -168,7 +168,7 @@ pub(super) struct ConfigLoader {
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
-    /// The directives that have their own line. As in Redis, an argument of `loadmodule` does not replace them.
+    /// Names of the directives that were set so far. As in Redis, an argument of `loadmodule` does not replace them.
     given_names: HashSet<String>,
     /// Warnings about the settings of modules that Cairn ignores.
     warnings: Vec<String>,

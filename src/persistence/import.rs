@@ -728,8 +728,9 @@ impl<'e> Importer<'e> {
         }
         if !keys.is_empty() {
             tracing::warn!(
-                "Later copies and new names of these keys can differ too. Append-only files lack the results of some \
-                 writes, such as the time of TS.INCRBY. For an exact copy, import a snapshot of Redis into a new directory."
+                "If one of these keys was copied or renamed, the new key can differ too. Append-only files lack the \
+                 results of some writes, such as the time of TS.INCRBY. For an exact copy, import a snapshot of Redis \
+                 into a new directory."
             );
         }
         self.stats.differing_keys = keys.len() as u64;

@@ -55,7 +55,7 @@ pub struct ImportArguments {
     config: Option<PathBuf>,
 }
 
-/// Returns a configuration with those directives of `--config` that change how files are read.
+/// Returns a configuration with those directives of `--config` that change how files are read, and its write defaults.
 fn import_config(arguments: &ImportArguments) -> Result<Config, ToolError> {
     let command_line = CommandLine { file: arguments.config.clone(), ..CommandLine::default() };
     let given = config::load(&command_line, &mut std::io::empty()).map_err(|error| error.to_string())?.config;

@@ -279,18 +279,24 @@ def check_negative_timestamps(redis, cairn):
         assert (primary.client.info("sync_full") != sync_count) == needs_sync, lines
 
     follow(cairn, redis)
-    for key, encoding in zip(keys, cycle(["COMPRESSED", "UNCOMPRESSED"])):
+    for key, name, encoding in zip(keys, AGGREGATORS, cycle(["COMPRESSED", "UNCOMPRESSED"])):
         redis.client("TS.ADD", key, 1, 1, "ENCODING", encoding)
         redis.client("TS.CREATE", f"{key}-buckets")
-    compare_after(redis, "ADD {} 12 1; INCRBY {} 1 TIMESTAMP -50; ADD {} 25 2; DECRBY {} 1 TIMESTAMP -9", False)
-    for key, name in zip(keys, AGGREGATORS, strict=True):
         redis.client("TS.CREATERULE", key, f"{key}-buckets", "AGGREGATION", name, 10)
-    compare_after(redis, "ADD {} 26 2; ADD {} 31 2", True)
+    compare_after(redis, "ADD {} 12 1", False)
+    compare_after(redis, "INCRBY {} 1 TIMESTAMP -50", True)
+    compare_after(redis, "ADD {} 13 2; DECRBY {} 1 TIMESTAMP -9", False)
+    compare_after(redis, "ADD {} 26 2; ADD {} 31 2; INCRBY {}-buckets 1 TIMESTAMP -3", True)
     cairn.client("REPLICAOF", "NO", "ONE")
     follow(redis, cairn)
     compare_after(cairn, "INCRBY {} 5 TIMESTAMP -1; ADD {} 32 1", False)
     for lines in ["ADD {} 47 1", "DEL {} 1 12", "ALTER {} RETENTION 9; ALTER {} RETENTION 0"]:
         compare_after(cairn, lines, True)
+    for key, name in zip(keys, AGGREGATORS, strict=True):
+        cairn.client("TS.DELETERULE", key, f"{key}-buckets")
+        cairn.client("TS.CREATE", f"{key}-source")
+        cairn.client("TS.CREATERULE", f"{key}-source", f"{key}-buckets", "AGGREGATION", name, 10)
+    compare_after(cairn, "ADD {}-source 100 1; ADD {}-source 110 1", True)
     redis.client("REPLICAOF", "NO", "ONE")
 
 

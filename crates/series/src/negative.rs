@@ -4,7 +4,8 @@
 //! TS.GET and TS.INFO show these samples, and increments continue from them. Ranges, deletes and rules skip them.
 //! They have their own [`Samples`], whose timestamps count from [`NEGATIVE_START`].
 //!
-//! If such a series has a retention, it refuses samples with normal timestamps. A replica with Redis would drop them.
+//! A series with a negative timestamp and a retention refuses samples with normal timestamps, because Redis treats
+//! them as expired.
 
 use crate::accumulator::canonical;
 use crate::storage::{Finder, Samples, drop_expired};
@@ -52,7 +53,7 @@ impl Series {
         negative.upsert(stored, |old| policy.resolve(old, stored.value).map(canonical))?;
         if is_appended {
             negative.set_floor(self.settings.floor(stored));
-            // The key only spreads the drops of many series over time. Few series get here, so they need no key.
+            // The key only decides when samples are dropped. Few series get here, so they all use the empty key.
             drop_expired(negative, &self.settings, b"");
         }
         self.ignore_base = None;

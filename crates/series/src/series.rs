@@ -65,12 +65,12 @@ impl Series {
         Ok(())
     }
 
-    /// Decodes at most one block.
+    /// Leaves out negative timestamps. Decodes at most one block.
     pub fn sample_count(&self) -> usize {
         self.samples.len()
     }
 
-    /// Decodes at most one block.
+    /// Leaves out negative timestamps. Decodes at most one block.
     pub fn oldest(&self) -> Option<Sample> {
         Finder::new(&self.samples).first()
     }
@@ -79,11 +79,12 @@ impl Series {
         self.samples.has_expired()
     }
 
+    /// Leaves out negative timestamps.
     pub fn newest(&self) -> Option<Sample> {
         self.samples.last()
     }
 
-    /// Returns the sealed blocks and the tail. An empty series has an empty tail.
+    /// Returns the sealed blocks and the tail, without negative timestamps. An empty series has an empty tail.
     pub fn chunks(&self) -> impl Iterator<Item = ChunkInfo> {
         self.samples.chunks()
     }
@@ -255,7 +256,7 @@ impl Series {
 
     fn set_ignore_base(&mut self, timestamp: Option<u64>) {
         let newest = self.newest().map(|newest| newest.timestamp);
-        // A stored form shows negative timestamps only through its base sample. So such a series has no `ignore_base`.
+        // A stored form detects negative timestamps by its base sample. So that sample must be the last negative one.
         self.ignore_base = timestamp.filter(|_| timestamp < newest && !self.has_negative_timestamps());
     }
 

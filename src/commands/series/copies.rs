@@ -5,7 +5,7 @@ use cairn_series::{Error, Series};
 use super::links::Links;
 use super::peek;
 use crate::base::user_data;
-use crate::commands::redis_copies::{is_imported, note_differing_key, note_other_result, report};
+use crate::commands::redis_copies::{flag_imported_key, is_imported, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 
@@ -15,11 +15,12 @@ pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
 }
 
 /// Returns the reply for an error of a write. If an [accepted](is_accepted) write fails here, the server that accepted
-/// it has different samples. For example, Redis keeps fewer expired ones. Only a snapshot of that server repairs this.
+/// it has different samples or a different duplicate policy. For example, Redis keeps fewer expired samples.
 pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
     let reason = match error {
         _ if !is_accepted(cx) => return error.into(),
-        Error::Expired | Error::ExpiredBucket => "the timestamp is older than the retention",
+        Error::Expired => "the timestamp is older than the retention",
+        Error::ExpiredBucket => "a bucket of a rule begins before the retention",
         Error::Duplicate => "it is a duplicate. Check ts-duplicate-policy",
         Error::LateIncrement => "the series has a newer sample",
         Error::NanIncrement => "the newest value is NaN",
@@ -38,18 +39,18 @@ pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
 }
 
 /// If the write is imported, lets the import report that a series and its destinations can differ from Redis.
-pub(super) fn note_differing_series(cx: &mut Cx<'_>, key: &[u8]) {
+pub(super) fn flag_imported_series(cx: &mut Cx<'_>, key: &[u8]) {
     if is_imported(cx) {
-        note_differing_key(cx, key);
+        flag_imported_key(cx, key);
         let links = Links::named_by(cx, key).unwrap_or_default();
-        links.destinations.iter().for_each(|destination| note_differing_key(cx, destination));
+        links.destinations.iter().for_each(|destination| flag_imported_key(cx, destination));
     }
 }
 
 /// Like [`note_other_result`], but an import also reports the destinations of the series.
-pub(super) fn note_other_samples(cx: &mut Cx<'_>, key: &[u8]) {
+pub(super) fn note_other_series_result(cx: &mut Cx<'_>, key: &[u8]) {
     note_other_result(cx, key);
-    note_differing_series(cx, key);
+    flag_imported_series(cx, key);
 }
 
 /// Runs a change that can show expired samples again. Redis has kept a different number of them.
@@ -60,19 +61,19 @@ pub(super) fn watch_expired_samples<T>(
     deleted_from: Option<u64>,
     change: impl FnOnce(&mut Cx<'_>) -> T,
 ) -> T {
-    // With a negative timestamp, Redis can have dropped any other sample.
+    // If the series has a negative timestamp, Redis may have dropped all samples with normal timestamps.
     let has_negative = peek(cx, key).is_some_and(Series::has_negative_timestamps);
     let old_oldest = peek(cx, key).filter(|series| series.has_expired_samples()).and_then(Series::oldest);
     let result = change(cx);
     if has_negative {
-        note_other_samples(cx, key);
+        note_other_series_result(cx, key);
     }
     let Some((old_oldest, series)) = old_oldest.zip(peek(cx, key)) else { return result };
     let have_returned = series.oldest().is_some_and(|oldest| oldest.timestamp < old_oldest.timestamp);
     // Redis can still have expired samples before the deleted ones. Cairn would not notice their return.
     let only_redis_has_some = !series.has_expired_samples() && deleted_from.is_some_and(|from| from > 0);
     if have_returned || only_redis_has_some {
-        note_other_samples(cx, key);
+        note_other_series_result(cx, key);
     }
     result
 }

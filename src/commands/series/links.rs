@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use cairn_series::{Aggregator, Buckets, Edit, RuleResults, Sample, Series};
 
-use super::copies::note_other_samples;
+use super::copies::note_other_series_result;
 use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
@@ -147,7 +147,7 @@ fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) ->
 /// Applies the results of the rules of `source`. Their destinations are locked.
 pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults) -> CommandResult {
     if results.may_differ_in_redis {
-        note_other_samples(cx, source);
+        note_other_series_result(cx, source);
     }
     for change in results.changes {
         let destination = &change.destination;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
-use super::copies::{is_accepted, note_differing_series, note_other_samples, note_refused_sample, write_error};
+use super::copies::{flag_imported_series, is_accepted, note_other_series_result, note_refused_sample, write_error};
 use super::define::{create_for_sample, default_policy};
 use super::links::{self, Links};
 use super::operation::Operation;
@@ -110,7 +110,7 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
     });
     let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Attempt::Unhandled);
     if may_differ_in_redis {
-        note_other_samples(cx, key);
+        note_other_series_result(cx, key);
     }
     if let Attempt::Stored(_) = attempt {
         cx.engine().on_newer_write(Feature::TimeSeries);
@@ -215,7 +215,7 @@ fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Res
     let text = value_after(options, "TIMESTAMP").unwrap_or(b"*");
     if text == b"*" && is_accepted(cx) {
         // The time of the increment is unknown. The clock of its server can be ahead of this one.
-        note_differing_series(cx, key);
+        flag_imported_series(cx, key);
         return Ok(peek(cx, key).and_then(Series::newest).map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
     }
     match parse_i64(text) {
