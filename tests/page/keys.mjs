@@ -386,8 +386,9 @@ withCluster("the keys", () => {
     await page.getByLabel("Span of the chart").selectOption("Last minute");
     await waitUntil(async () => (await page.locator("#key .line").getAttribute("d")).split("L").length === 62);
     // Redis can store a negative timestamp. The value is the 8 bytes of a double.
-    line("TS._EDIT temperature ADD -1 aaaaaaaa last\nRENAME temperature negative");
-    await openKey("negative");
+    assert.equal(line("TS._EDIT temperature ADD -1 aaaaaaaa last"), "OK");
+    assert.equal(line("RENAME temperature {temperature}:negative"), "OK");
+    await openKey("{temperature}:negative");
     await see("#key", "Each point is the average of 8 min");
   });
 
