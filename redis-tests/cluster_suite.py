@@ -14,18 +14,20 @@ RESULT = re.compile(r"^\d\d:\d\d:\d\d> (?P<name>.*?): .*?(?P<status>OK|FAILED|SK
 START = re.compile(r"\d\d:\d\d:\d\d> .*?: ")
 LATE_RESULT = re.compile(r"^OK$|FAILED: .*")
 TEST = "proc test {descr code} {\n"
+# A bus port is 10,000 above the port of its node. From 32768 on, Linux can give it to an outgoing connection.
+FIRST_PORT = 20000
 COLORS = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def prepare(lane, skips):
-    """Makes the suite leave out the tests of skip.txt."""
+    """Makes the suite use FIRST_PORT, and leave out the tests of skip.txt."""
     runner = lane / "tests" / "instances.tcl"
     names = " ".join("{" + name + "}" for tests in skips.values() for name in tests)
     check = f'    if {{[lsearch -exact {{{names}}} $descr] >= 0}} {{puts "00:00:00> $descr: SKIPPED"; return}}\n'
     text = runner.read_text()
     if TEST not in text:
         raise RuntimeError("tests/instances.tcl has no procedure `test`")
-    runner.write_text(text.replace(TEST, TEST + check))
+    runner.write_text(text.replace(TEST, TEST + check) + f"set ::redis_base_port {FIRST_PORT}\n")
     (lane / "tests" / "cluster" / "tmp").mkdir(exist_ok=True)
 
 
