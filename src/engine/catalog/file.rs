@@ -70,7 +70,9 @@ impl CatalogFile {
             if bytes.len() > end {
                 file.set_len(end as u64)?;
             }
-            return Ok(CatalogFile::new(storage, Stage::Idle, file, end));
+            // After a failed sync, the last payload may be only in the page cache. A crash would then hide all payloads
+            // after it. So the next change writes a new file.
+            return Ok(CatalogFile { rewrite_at: 0, ..CatalogFile::new(storage, Stage::Idle, file, end) });
         }
         let end = write(set.items(), storage)?;
         Ok(CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end))
@@ -231,6 +233,9 @@ pub(super) fn read_items(storage: &dyn Storage, name: &str) -> Result<Vec<Vec<u8
 mod tests {
     use super::*;
     use crate::engine::catalog::payload_file::UNFINISHED;
+    use crate::engine::script::library::LibraryCode;
+    use crate::engine::script::{Isolation, Library};
+    use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 
     fn code(name: &str, body: &str) -> Vec<u8> {
         format!("#!lua name={name}\n{body}").into_bytes()
@@ -238,6 +243,32 @@ mod tests {
 
     fn payload(codes: &[Vec<u8>]) -> Vec<u8> {
         libraries::encode(codes.iter().map(Vec::as_slice), false)
+    }
+
+    fn catalog_of(codes: &[Vec<u8>]) -> Catalog {
+        let mut catalog = Catalog::default();
+        for code in codes.iter().cloned() {
+            let (name, engine) = (flags::parse_library_header(&code).unwrap().name, "LUA".into());
+            let isolation = Isolation::Parallel;
+            let code = LibraryCode { id: 0, name, engine, code, code_offset: 0, isolation, feature: None };
+            catalog.insert(Library { code: Arc::new(code), functions: Vec::new() }).unwrap();
+        }
+        catalog
+    }
+
+    #[test]
+    fn a_failed_sync_before_a_restart_hides_no_later_library() {
+        let disk = SimulatedDisk::new(1, 1 << 20);
+        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+        let codes = [code("a", "1"), code("b", &"2".repeat(50_000)), code("c", "3")];
+        let old = CatalogFile::create(&storage, &catalog_of(&codes[..1])).unwrap();
+        // The process ends before it can remove this payload.
+        old.file.write_at(&payload(&codes[1..2]), old.end).unwrap();
+        disk.plan_failure(DiskOperation::Sync, 0, 1, libc::EIO);
+        old.file.sync().unwrap_err();
+        let loaded = catalog_of(&codes[..2]);
+        CatalogFile::create(&storage, &loaded).unwrap().add(&codes[2], &loaded).unwrap();
+        assert_eq!(read(&disk.after_crash(1)).unwrap(), codes);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cairn_search::{Dictionary, Item};
 
 use super::*;
-use crate::log::simulated_disk::SimulatedDisk;
+use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 
 /// Returns a dictionary with the first `count` words. Four words fill a file.
 fn definitions(count: u8) -> Definitions {
@@ -73,6 +73,26 @@ fn an_unfinished_entry_is_overwritten() {
     disk.open(&file_of(&disk, 1)).unwrap().write_at(&[7; 700_000], writer.history.files[0].end + 1).unwrap();
     add_word(&mut open(&disk, 2), 3, 30);
     assert_restores_from(&disk, 3, 0);
+}
+
+#[test]
+fn a_failed_sync_before_a_restart_hides_no_later_entry() {
+    for failures_at_start in [0, 1] {
+        let (writer, disk) = history_of(1);
+        // The process ends before it can remove this entry.
+        let entry = Entry::between(&definitions(1), &definitions(2), 15, Cause::Command).unwrap();
+        let file = disk.open(&file_of(&disk, 1)).unwrap();
+        file.write_at(&entry.encode(), writer.history.files[0].end).unwrap();
+        disk.plan_failure(DiskOperation::Sync, 0, 1 + failures_at_start, libc::EIO);
+        file.sync().unwrap_err();
+        add_word(&mut open(&disk, 1), 2, 20);
+        // If the start cannot repair the file, the history still covers the time since that entry.
+        let crashed = disk.after_crash(1);
+        assert_eq!([15, 20].map(|moment_ms| restore(&crashed, 2, moment_ms)), [Some(1), Some(2)]);
+        if failures_at_start == 0 {
+            assert_restores_from(&crashed, 2, 0);
+        }
+    }
 }
 
 #[test]

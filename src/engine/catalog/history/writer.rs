@@ -7,7 +7,7 @@ use cairn_search::Definitions;
 
 use super::{Cause, Digests, Entry, FileInfo, History};
 use crate::base::clock;
-use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
+use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, read_all, write_and_rename};
 use crate::log::storage::{Storage, StorageFile};
 
 /// A file of at least this size gets no more entries.
@@ -29,6 +29,7 @@ impl HistoryWriter {
         }
         let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
         let file = last.map(|last| storage.open(&last.name())).transpose()?;
+        let file = file.filter(|file| rewrite_and_sync(&**file).is_ok());
         let mut writer = HistoryWriter { storage: storage.clone(), history, file };
         let mark = Entry::mark(clock::unix_ms(), Digests::unchanged(current));
         if !writer.history.leads_to(mark.digests.before) {
@@ -123,4 +124,11 @@ impl HistoryWriter {
             self.storage.remove(&file.name())
         })
     }
+}
+
+/// After a failed sync, the last entry may be only in the page cache, and no later sync stores it. A crash would then
+/// hide all entries after it. So this function writes the bytes again.
+fn rewrite_and_sync(file: &dyn StorageFile) -> io::Result<()> {
+    file.write_at(&read_all(file)?, 0)?;
+    file.sync()
 }
