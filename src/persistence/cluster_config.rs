@@ -31,6 +31,8 @@ pub struct ClusterConfigFile {
     recent: File,
     /// Position of the next record in `recent`.
     recent_end: usize,
+    /// True if a sync of `recent` may have failed, also in an earlier process.
+    needs_rewrite: bool,
     /// Holds the lock until the process ends.
     _lock: FileLock,
 }
@@ -77,7 +79,17 @@ impl ClusterConfigFile {
         let _ = recent.write_all(&vec![0; RESERVED_BYTES.saturating_sub(content.len())]);
         // A synced record is durable only if the name of its file is durable, too.
         directory::sync_name(path).map_err(failed)?;
-        Ok((ClusterConfigFile { path: path.to_owned(), base_text, recent, recent_end, _lock: lock }, text))
+        Ok((
+            ClusterConfigFile {
+                path: path.to_owned(),
+                base_text,
+                recent,
+                recent_end,
+                needs_rewrite: true,
+                _lock: lock,
+            },
+            text,
+        ))
     }
 
     /// Stores a new text. It survives the end of the process. If `sync` is true, it also survives a power failure.
@@ -88,7 +100,20 @@ impl ClusterConfigFile {
         let record = format!("{}{text}\0\0", checksum(&self.base_text, text));
         self.recent.write_all_at(record.as_bytes(), self.recent_end as u64)?;
         self.recent_end += record.len() - 1;
-        if sync { self.recent.sync_data() } else { Ok(()) }
+        if sync { self.sync_recent() } else { Ok(()) }
+    }
+
+    /// After a failed sync, a record may be only in the page cache, and no later sync stores it. A power failure would
+    /// then hide all records after it. So this function writes the records again.
+    fn sync_recent(&mut self) -> io::Result<()> {
+        if self.needs_rewrite {
+            let mut records = vec![0; self.recent_end];
+            self.recent.read_exact_at(&mut records, 0)?;
+            self.recent.write_all_at(&records, 0)?;
+        }
+        let outcome = self.recent.sync_data();
+        self.needs_rewrite = outcome.is_err();
+        outcome
     }
 
     /// Replaces `nodes.conf` and syncs it. Removes the records.
@@ -134,6 +159,10 @@ mod tests {
         open().0.append("four\n", false).unwrap();
         fs::write(&path, "edited\n").unwrap();
         assert_eq!(open().1, "edited\n");
+        for text in ["five\n", "six\n"] {
+            open().0.append(text, true).unwrap();
+            assert_eq!(open().1, text, "the first sync of a process keeps the records");
+        }
         fs::remove_dir_all(&directory).unwrap();
     }
 }

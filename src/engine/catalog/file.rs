@@ -8,7 +8,8 @@
 //! payload with all items | payload with one library | payload with one library | ...
 //! ```
 //! Each payload has the format of FUNCTION DUMP. A later item replaces an earlier one with the same name. FUNCTION
-//! LOAD appends a payload. All other changes write a new file and rename it. See [`super::payload_file`].
+//! LOAD appends a payload to a file that this process wrote. All other changes write a new file and rename it. See
+//! [`super::payload_file`].
 
 use std::collections::BTreeMap;
 use std::io;

@@ -29,7 +29,8 @@ impl HistoryWriter {
         }
         let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
         let file = last.map(|last| storage.open(&last.name())).transpose()?;
-        let file = file.filter(|file| rewrite_and_sync(&**file).is_ok());
+        let warn = |error: &io::Error| tracing::warn!("The history of the indexes continues in a new file: {error}");
+        let file = file.filter(|file| rewrite_and_sync(&**file).inspect_err(warn).is_ok());
         let mut writer = HistoryWriter { storage: storage.clone(), history, file };
         let mark = Entry::mark(clock::unix_ms(), Digests::unchanged(current));
         if !writer.history.leads_to(mark.digests.before) {
