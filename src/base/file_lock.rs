@@ -4,6 +4,7 @@
 //! program, and the lock would last until all copies are closed.
 
 use std::fs::{File, TryLockError};
+use std::io;
 
 #[derive(Debug)]
 pub(crate) struct FileLock(File);
@@ -11,6 +12,10 @@ pub(crate) struct FileLock(File);
 impl FileLock {
     pub(crate) fn try_exclusive(file: File) -> Result<FileLock, TryLockError> {
         file.try_lock().map(|()| FileLock(file))
+    }
+
+    pub(crate) fn wait_exclusive(file: File) -> io::Result<FileLock> {
+        file.lock().map(|()| FileLock(file))
     }
 
     pub(crate) fn try_shared(file: File) -> Result<FileLock, TryLockError> {

@@ -338,6 +338,35 @@ fn an_acl_user_adds_a_node_to_a_redis_cluster_with_functions() {
 }
 
 #[test]
+fn finish_moves_saves_no_copy_behind_an_incomplete_one() {
+    let nodes = start_cluster("cc", 2);
+    let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+    let value: String = (0..5000).map(|number| number.to_string()).collect();
+    check(&mut source, "SET bar source");
+    check(&mut target, &format!("CLUSTER SETSLOT 5061 IMPORTING {}\nASKING\nSET bar {value}", nodes[0].id()));
+    check(&mut source, &format!("CLUSTER SETSLOT 5061 MIGRATING {}", nodes[1].id()));
+    let (directory, address) = (DataDirectory::new(), nodes[0].address());
+    let file = directory.path("discarded-copies.aof");
+    let finish = |setup: &str| {
+        let script = format!("{setup}; exec \"$0\" cluster finish-moves {address}");
+        let mut shell = Command::new("sh");
+        shell.current_dir(directory.path("")).args(["-c", &script, env!("CARGO_BIN_EXE_cairn")]).output().unwrap()
+    };
+    // At the limit, the signal ends the tool. If the tool ignores the signal, its write fails.
+    assert!(!finish("ulimit -c 0; ulimit -f 1").status.success());
+    assert!(text(&finish("true")).contains("ends with an incomplete command"));
+    std::fs::remove_file(&file).unwrap();
+    assert!(text(&finish("trap '' XFSZ; ulimit -f 1")).contains("File too large"));
+    let finished = finish("true");
+    assert!(finished.status.success(), "{}", text(&finished));
+    target.send(&std::fs::read(file).unwrap());
+    assert_eq!(
+        [target.reply(), target.reply(), target.run("GET bar")],
+        [Reply::ok(), Reply::ok(), Reply::bulk(&value)]
+    );
+}
+
+#[test]
 fn finish_moves_keeps_the_values_that_clients_see() {
     for (has_target_claimed, expected, saved) in [(false, "source", "target"), (true, "target", "source")] {
         let nodes = start_cluster_with("cc", 2, &["--cluster-databases", "2"]);

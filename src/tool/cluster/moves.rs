@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use self::copies::COPIES_FILE;
+use self::copies::{COPIES_FILE, CopiesFile};
 use self::stray_keys::StrayKeys;
 use super::client::{Client, split_address};
 use super::members::wait;
@@ -272,10 +272,11 @@ impl<'c> Primary<'c> {
             self.client.run(&["SELECT", db])?;
             let mut keys = self.next_keys(slot, &[])?;
             while !keys.is_empty() {
+                let mut file = CopiesFile::open()?;
                 for key in &keys {
-                    self.dump(key)?.map_or(Ok(()), |payload| self.save_copy(db, key, &payload))?;
+                    self.dump(key)?.map_or(Ok(()), |payload| file.add(db, key, &payload, self.expiry_ms(key)))?;
                 }
-                copies::sync()?;
+                file.sync()?;
                 keys.iter().try_for_each(|key| self.ask("DEL", key).map(drop))?;
                 count += keys.len();
                 keys = self.next_keys(slot, &keys)?;
@@ -323,7 +324,9 @@ impl<'c> Primary<'c> {
         if let (kept, Some(discarded)) = (owner.dump(key)?, other.dump(key)?)
             && kept.is_none_or(|kept| !copies::have_same_value(&kept, &discarded))
         {
-            other.save_copy(db, key, &discarded).and_then(|()| copies::sync())?;
+            let mut file = CopiesFile::open()?;
+            file.add(db, key, &discarded, other.expiry_ms(key))?;
+            file.sync()?;
             let (key, address) = (key.escape_ascii(), &owner.view.address);
             println!("\"{key}\" has two values. That of {address} stays. The other is saved in {COPIES_FILE}.");
         }
@@ -340,11 +343,11 @@ impl<'c> Primary<'c> {
         }
     }
 
-    /// Saves the payload of a key to the file, with the expiry that the key has on this node.
-    fn save_copy(&mut self, db: &str, key: &[u8], payload: &[u8]) -> Result<(), ToolError> {
+    /// Returns the Unix time at which a key expires on this node.
+    fn expiry_ms(&mut self, key: &[u8]) -> Option<u64> {
         // Redis 6 has no PEXPIRETIME. If the key is gone or the user may not ask, the copy gets no expiry.
         let left_ms = self.ask("PTTL", key).ok().and_then(|reply| u64::try_from(Client::integer(&reply)?).ok());
-        copies::save(db, key, payload, left_ms.map(|left_ms| clock::unix_ms() + left_ms))
+        left_ms.map(|left_ms| clock::unix_ms() + left_ms)
     }
 
     /// Runs a command on a key, even if this node only imports its slot.
