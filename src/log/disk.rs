@@ -143,6 +143,11 @@ impl Storage for Disk {
     }
 }
 
+/// Wraps a file that is open for reading and writing, and belongs to no [`Disk`].
+pub(crate) fn storage_file(file: File) -> Arc<dyn StorageFile> {
+    Arc::new(DiskFile { file, is_writable: true })
+}
+
 struct DiskFile {
     file: File,
     is_writable: bool,

@@ -48,6 +48,12 @@ pub trait StorageFile: Send + Sync {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Fills `into` with the bytes of the file from offset `at`. Fails if the file has too few bytes.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()>;
+    /// Returns the whole content.
+    fn read_all(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.len()? as usize];
+        self.read_at(&mut bytes, 0)?;
+        Ok(bytes)
+    }
     /// Writes all of `bytes` at offset `at`, and extends the file if necessary. Afterwards the range has disk space:
     /// stores into a mapping of this range cannot fail because of a full disk.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;

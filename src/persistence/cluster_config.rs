@@ -13,12 +13,14 @@
 //! follows the last record. The CRC32 covers `nodes.conf` and the text, so a new `nodes.conf` invalidates the records.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::base::directory;
 use crate::base::file_lock::FileLock;
+use crate::log::disk;
+use crate::log::storage::StorageFile;
 
 const CHECKSUM_DIGITS: usize = 8;
 /// Minimum size of `nodes.conf.recent`. With this space, a node can still vote for some time if its disk is full.
@@ -26,9 +28,9 @@ const RESERVED_BYTES: usize = 128 << 10;
 
 pub struct ClusterConfigFile {
     path: PathBuf,
-    /// The content of `nodes.conf`.
+    /// The content of `nodes.conf`. Empty if this file is missing, or if its name may not be durable.
     base_text: String,
-    recent: File,
+    recent: Arc<dyn StorageFile>,
     /// Position of the next record in `recent`.
     recent_end: usize,
     /// True if a sync of `recent` may have failed, also in an earlier process.
@@ -64,32 +66,27 @@ impl ClusterConfigFile {
             TryLockError::WouldBlock => format!("{} is in use by another node of the cluster", path.display()),
             TryLockError::Error(error) => failed(error),
         })?;
+        let recent = disk::storage_file(open(".recent").map_err(failed)?);
+        ClusterConfigFile::read(path, recent, lock).map_err(failed)
+    }
+
+    fn read(path: &Path, recent: Arc<dyn StorageFile>, lock: FileLock) -> io::Result<(ClusterConfigFile, String)> {
         let base_text = match fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(failed)?,
+            read => read?,
         };
-        let (mut recent, mut content) = (open(".recent").map_err(failed)?, Vec::new());
-        recent.read_to_end(&mut content).map_err(failed)?;
+        let content = recent.read_all()?;
         let (mut text, mut recent_end) = (base_text.clone(), 0);
         for newer in content.split(|byte| *byte == 0).map_while(|record| record_text(record, &base_text)) {
             recent_end += CHECKSUM_DIGITS + newer.len() + 1;
             newer.clone_into(&mut text);
         }
         // Ignore errors: the node must also start on a full disk.
-        let _ = recent.write_all(&vec![0; RESERVED_BYTES.saturating_sub(content.len())]);
+        let _ = recent.write_at(&vec![0; RESERVED_BYTES.saturating_sub(content.len())], content.len() as u64);
         // A synced record is durable only if the name of its file is durable, too.
-        directory::sync_name(path).map_err(failed)?;
-        Ok((
-            ClusterConfigFile {
-                path: path.to_owned(),
-                base_text,
-                recent,
-                recent_end,
-                needs_rewrite: true,
-                _lock: lock,
-            },
-            text,
-        ))
+        directory::sync_name(path)?;
+        let path = path.to_owned();
+        Ok((ClusterConfigFile { path, base_text, recent, recent_end, needs_rewrite: true, _lock: lock }, text))
     }
 
     /// Stores a new text. It survives the end of the process. If `sync` is true, it also survives a power failure.
@@ -98,7 +95,7 @@ impl ClusterConfigFile {
             return self.replace(text.to_owned());
         }
         let record = format!("{}{text}\0\0", checksum(&self.base_text, text));
-        self.recent.write_all_at(record.as_bytes(), self.recent_end as u64)?;
+        self.recent.write_at(record.as_bytes(), self.recent_end as u64)?;
         self.recent_end += record.len() - 1;
         if sync { self.sync_recent() } else { Ok(()) }
     }
@@ -108,10 +105,10 @@ impl ClusterConfigFile {
     fn sync_recent(&mut self) -> io::Result<()> {
         if self.needs_rewrite {
             let mut records = vec![0; self.recent_end];
-            self.recent.read_exact_at(&mut records, 0)?;
-            self.recent.write_all_at(&records, 0)?;
+            self.recent.read_at(&mut records, 0)?;
+            self.recent.write_at(&records, 0)?;
         }
-        let outcome = self.recent.sync_data();
+        let outcome = self.recent.sync();
         self.needs_rewrite = outcome.is_err();
         outcome
     }
@@ -125,15 +122,47 @@ impl ClusterConfigFile {
         // Open the directory first. If too many files are open, the old text and its records must stay valid.
         let parent = File::open(directory::parent_of(&self.path))?;
         fs::rename(&temporary, &self.path)?;
-        (self.base_text, self.recent_end) = (text, 0);
+        // If the sync fails, a power failure can bring back the old file, for which new records are invalid.
+        (self.base_text, self.recent_end) = (String::new(), 0);
         directory::sync(&parent)?;
-        self.recent.write_all_at(&[0], 0)
+        self.base_text = text;
+        self.recent.write_at(&[0], 0)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
+    use crate::log::storage::Storage;
+
+    #[test]
+    fn a_failed_sync_hides_no_later_text() {
+        let directory = std::env::temp_dir().join(format!("cairn-cluster-config-sync-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let path = directory.join("nodes.conf");
+        fs::write(&path, "base\n").unwrap();
+        let open = |disk: &SimulatedDisk| {
+            let lock = FileLock::try_exclusive(File::create(with_suffix(&path, ".lock")).unwrap()).unwrap();
+            ClusterConfigFile::read(&path, disk.open("recent").unwrap(), lock).unwrap()
+        };
+        for restarts in [false, true] {
+            let disk = SimulatedDisk::new(1, 1 << 20);
+            disk.write_file("recent", &[]);
+            let mut file = open(&disk).0;
+            file.append("first\n", true).unwrap();
+            disk.plan_failure(DiskOperation::Sync, 0, 1, libc::EIO);
+            file.append(&"long\n".repeat(10_000), true).unwrap_err();
+            if restarts {
+                drop(file);
+                file = open(&disk).0;
+            }
+            file.append("vote\n", true).unwrap();
+            drop(file);
+            assert_eq!(open(&disk.after_crash(1)).1, "vote\n", "with a restart: {restarts}");
+        }
+        fs::remove_dir_all(&directory).unwrap();
+    }
 
     #[test]
     fn one_process_reads_and_replaces_the_file() {
@@ -151,7 +180,7 @@ mod tests {
         open().0.append("three\n", false).unwrap();
         assert_eq!((open().1, fs::read_to_string(&path).unwrap()), ("three\n".into(), "one\n".into()));
         let (file, _) = open();
-        file.recent.write_all_at(b"x", file.recent_end as u64 - 3).unwrap();
+        file.recent.write_at(b"x", file.recent_end as u64 - 3).unwrap();
         drop(file);
         assert_eq!(open().1, "two\n", "an incomplete record is ignored");
         open().0.replace("one\n".into()).unwrap();
@@ -159,10 +188,6 @@ mod tests {
         open().0.append("four\n", false).unwrap();
         fs::write(&path, "edited\n").unwrap();
         assert_eq!(open().1, "edited\n");
-        for text in ["five\n", "six\n"] {
-            open().0.append(text, true).unwrap();
-            assert_eq!(open().1, text, "the first sync of a process keeps the records");
-        }
         fs::remove_dir_all(&directory).unwrap();
     }
 }

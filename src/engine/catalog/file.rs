@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Item, ItemName};
 
-use super::payload_file::{append_payload, payloads, read_all, write_and_rename};
+use super::payload_file::{append_payload, payloads, write_and_rename};
 use super::{Catalog, history};
 use crate::engine::script::flags;
 use crate::log::journal_health::JournalError;
@@ -166,7 +166,7 @@ pub fn write<'a>(codes: impl Iterator<Item = &'a [u8]>, storage: &Arc<dyn Storag
 }
 
 fn read_file(storage: &dyn Storage, name: &str) -> io::Result<Vec<u8>> {
-    read_all(&*storage.open(name)?)
+    storage.open(name)?.read_all()
 }
 
 /// Returns true for a temporary file of the catalog. A start removes such files.

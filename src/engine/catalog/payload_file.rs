@@ -41,9 +41,3 @@ pub(super) fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) 
     // An incomplete file would keep the last free space of a full disk.
     written.map(|()| file).inspect_err(|_| _ = storage.remove(&new_name))
 }
-
-pub(super) fn read_all(file: &dyn StorageFile) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; file.len()? as usize];
-    file.read_at(&mut bytes, 0)?;
-    Ok(bytes)
-}

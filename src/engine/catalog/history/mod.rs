@@ -22,7 +22,7 @@ use cairn_search::{Definitions, ItemName, Rollback, Undo};
 pub(super) use self::entry::{Cause, Entry};
 use self::entry::{Digests, FileContent};
 pub(super) use self::writer::HistoryWriter;
-use super::payload_file::{read_all, write_and_rename};
+use super::payload_file::write_and_rename;
 use crate::base::{clock, random};
 use crate::log::storage::Storage;
 
@@ -44,7 +44,7 @@ impl FileInfo {
 
     /// A file that cannot be read counts as damaged.
     fn read(&self, storage: &dyn Storage) -> FileContent {
-        match storage.open(&self.name()).and_then(|file| read_all(&*file)) {
+        match storage.open(&self.name()).and_then(|file| file.read_all()) {
             Ok(bytes) => FileContent::decode(&bytes[..bytes.len().min(self.end as usize)]),
             Err(_) => FileContent { entries: Vec::new(), end: 0, is_damaged: true },
         }

@@ -7,7 +7,7 @@ use cairn_search::Definitions;
 
 use super::{Cause, Digests, Entry, FileInfo, History};
 use crate::base::clock;
-use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, read_all, write_and_rename};
+use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
 use crate::log::storage::{Storage, StorageFile};
 
 /// A file of at least this size gets no more entries.
@@ -130,6 +130,6 @@ impl HistoryWriter {
 /// After a failed sync, the last entry may be only in the page cache, and no later sync stores it. A crash would then
 /// hide all entries after it. So this function writes the bytes again.
 fn rewrite_and_sync(file: &dyn StorageFile) -> io::Result<()> {
-    file.write_at(&read_all(file)?, 0)?;
+    file.write_at(&file.read_all()?, 0)?;
     file.sync()
 }
