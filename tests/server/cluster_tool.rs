@@ -354,7 +354,9 @@ fn finish_moves_saves_no_copy_behind_an_incomplete_one() {
     };
     // At the limit, the signal ends the tool. If the tool ignores the signal, its write fails.
     assert!(!finish("ulimit -c 0; ulimit -f 1").status.success());
-    assert!(text(&finish("true")).contains("ends with an incomplete command"));
+    assert!(text(&finish("true")).contains("its last command is incomplete"));
+    std::fs::write(&file, b"\0\0\0\0*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n").unwrap();
+    assert!(text(&finish("true")).contains("Rename the file"), "a power failure can leave a gap");
     std::fs::remove_file(&file).unwrap();
     assert!(text(&finish("trap '' XFSZ; ulimit -f 1")).contains("File too large"));
     let finished = finish("true");

@@ -276,7 +276,7 @@ impl<'c> Primary<'c> {
                 for key in &keys {
                     self.dump(key)?.map_or(Ok(()), |payload| file.add(db, key, &payload, self.expiry_ms(key)))?;
                 }
-                file.sync()?;
+                file.commit()?;
                 keys.iter().try_for_each(|key| self.ask("DEL", key).map(drop))?;
                 count += keys.len();
                 keys = self.next_keys(slot, &keys)?;
@@ -326,7 +326,7 @@ impl<'c> Primary<'c> {
         {
             let mut file = CopiesFile::open()?;
             file.add(db, key, &discarded, other.expiry_ms(key))?;
-            file.sync()?;
+            file.commit()?;
             let (key, address) = (key.escape_ascii(), &owner.view.address);
             println!("\"{key}\" has two values. That of {address} stays. The other is saved in {COPIES_FILE}.");
         }

@@ -1,12 +1,16 @@
 //! Compares two copies of a key, and saves the copies that a move discards.
 
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::fmt::Display;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::digest::Digest;
 use crate::base::directory;
 use crate::base::file_lock::FileLock;
+use crate::rdb::RdbReadOptions;
+use crate::rdb::aof::{AofEvent, AofReader};
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::resp::write_command;
@@ -15,8 +19,8 @@ use crate::types::digest;
 
 /// Name of a file in the working directory. It has a SELECT and a RESTORE for each discarded copy.
 pub const COPIES_FILE: &str = "discarded-copies.aof";
-/// The last argument of each RESTORE.
-const LAST_OPTION: &[u8] = b"ABSTTL";
+/// The length of the file after the last commit of this process. While it has this length, it needs no new check.
+static CHECKED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Returns true if two replies of DUMP have the same value. Their bytes also depend on the server, on the encoding, and
 /// on the order of a hash table. Of a type that Cairn cannot read, only the bytes are compared.
@@ -30,7 +34,7 @@ fn digest_of(payload: &[u8]) -> Option<Digest> {
     Some(digest::of_value(from_rdb_value(b"", value, None, 0).view()))
 }
 
-/// Appends copies to the file. An incomplete command would make all later ones unusable. So copies that were not synced
+/// Appends copies to the file. An incomplete command would make all later ones unusable. So copies without a commit
 /// are removed when this value is dropped.
 pub struct CopiesFile {
     file: FileLock,
@@ -41,15 +45,14 @@ impl CopiesFile {
     /// Opens the file, and waits until nobody else uses it.
     pub fn open() -> Result<CopiesFile, ToolError> {
         let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(COPIES_FILE);
-        let file = file.and_then(FileLock::wait_exclusive).map_err(failed)?;
+        let file = file.map_err(failed)?;
+        if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+            println!("Waiting for another move, which uses {COPIES_FILE}.");
+        }
+        let file = FileLock::wait_exclusive(file).map_err(failed)?;
         let synced_bytes = file.file().metadata().map_err(failed)?.len();
-        let mut end = vec![0; synced_bytes.min(LAST_OPTION.len() as u64 + 2) as usize];
-        let end_at = synced_bytes - end.len() as u64;
-        file.file().read_exact_at(&mut end, end_at).map_err(failed)?;
-        if synced_bytes > 0 && end.strip_suffix(b"\r\n") != Some(LAST_OPTION) {
-            return Err(
-                format!("{COPIES_FILE} ends with an incomplete command. Rename the file, and try again.").into()
-            );
+        if synced_bytes != CHECKED_BYTES.load(Ordering::Relaxed) {
+            check_commands(file.file())?;
         }
         Ok(CopiesFile { file, synced_bytes })
     }
@@ -58,27 +61,42 @@ impl CopiesFile {
     pub fn add(&mut self, db: &str, key: &[u8], payload: &[u8], expiry_ms: Option<u64>) -> Result<(), ToolError> {
         let (mut commands, expiry) = (Vec::new(), expiry_ms.unwrap_or(0).to_string());
         write_command(&mut commands, &["SELECT", db]);
-        write_command(&mut commands, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", LAST_OPTION]);
+        write_command(&mut commands, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
         self.file.file().write_all(&commands).map_err(failed)
     }
 
-    /// Waits until the copies are on the disk.
-    pub fn sync(mut self) -> Result<(), ToolError> {
+    /// Waits until the copies are on the disk, and closes the file.
+    pub fn commit(mut self) -> Result<(), ToolError> {
         let file = self.file.file();
         file.sync_data().and_then(|()| directory::sync_name(COPIES_FILE.as_ref())).map_err(failed)?;
         self.synced_bytes = file.metadata().map_err(failed)?.len();
+        CHECKED_BYTES.store(self.synced_bytes, Ordering::Relaxed);
         Ok(())
     }
 }
 
 impl Drop for CopiesFile {
     fn drop(&mut self) {
-        // After an error, the next `open` finds an incomplete command.
+        // If this fails, the next `open` refuses a file with an incomplete command.
         let _ = self.file.file().set_len(self.synced_bytes);
     }
 }
 
-fn failed(error: io::Error) -> ToolError {
+/// Fails if a kill or a power failure has left an incomplete command in the file.
+fn check_commands(file: &File) -> Result<(), ToolError> {
+    let mut reader = AofReader::new(file, RdbReadOptions::without_length_limit()).map_err(failed)?;
+    let reason = loop {
+        match reader.next() {
+            Ok(AofEvent::End) => return Ok(()),
+            Ok(AofEvent::Truncated { .. }) => break "its last command is incomplete".to_owned(),
+            Ok(_) => {}
+            Err(error) => break error.to_string(),
+        }
+    };
+    Err(failed(format!("{reason}. The copies before it are usable. Rename the file to continue.")))
+}
+
+fn failed(error: impl Display) -> ToolError {
     format!("{COPIES_FILE}: {error}").into()
 }
 
