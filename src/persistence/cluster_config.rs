@@ -31,10 +31,10 @@ pub struct ClusterConfigFile {
     /// The content of `nodes.conf`. Empty if this file is missing, or if its name may not be durable.
     base_text: String,
     recent: Arc<dyn StorageFile>,
-    /// Position of the next record in `recent`.
-    recent_end: usize,
+    /// The valid records in `recent`.
+    records: Vec<u8>,
     /// True if a sync of `recent` may have failed, also in an earlier process.
-    needs_rewrite: bool,
+    may_lack_records: bool,
     /// Holds the lock until the process ends.
     _lock: FileLock,
 }
@@ -76,41 +76,36 @@ impl ClusterConfigFile {
             read => read?,
         };
         let content = recent.read_all()?;
-        let (mut text, mut recent_end) = (base_text.clone(), 0);
+        let (mut text, mut end) = (base_text.clone(), 0);
         for newer in content.split(|byte| *byte == 0).map_while(|record| record_text(record, &base_text)) {
-            recent_end += CHECKSUM_DIGITS + newer.len() + 1;
+            end += CHECKSUM_DIGITS + newer.len() + 1;
             newer.clone_into(&mut text);
         }
         // Ignore errors: the node must also start on a full disk.
         let _ = recent.write_at(&vec![0; RESERVED_BYTES.saturating_sub(content.len())], content.len() as u64);
         // A synced record is durable only if the name of its file is durable, too.
         directory::sync_name(path)?;
-        let path = path.to_owned();
-        Ok((ClusterConfigFile { path, base_text, recent, recent_end, needs_rewrite: true, _lock: lock }, text))
+        // The zero byte of the last record can be missing at the end of the file.
+        let (path, mut records) = (path.to_owned(), content);
+        records.resize(end, 0);
+        Ok((ClusterConfigFile { path, base_text, recent, records, may_lack_records: true, _lock: lock }, text))
     }
 
     /// Stores a new text. It survives the end of the process. If `sync` is true, it also survives a power failure.
+    /// Without a durable `nodes.conf`, writes this file instead of a record.
     pub fn append(&mut self, text: &str, sync: bool) -> io::Result<()> {
         if self.base_text.is_empty() {
             return self.replace(text.to_owned());
         }
-        let record = format!("{}{text}\0\0", checksum(&self.base_text, text));
-        self.recent.write_at(record.as_bytes(), self.recent_end as u64)?;
-        self.recent_end += record.len() - 1;
-        if sync { self.sync_recent() } else { Ok(()) }
-    }
-
-    /// After a failed sync, a record may be only in the page cache, and no later sync stores it. A power failure would
-    /// then hide all records after it. So this function writes the records again.
-    fn sync_recent(&mut self) -> io::Result<()> {
-        if self.needs_rewrite {
-            let mut records = vec![0; self.recent_end];
-            self.recent.read_at(&mut records, 0)?;
-            self.recent.write_at(&records, 0)?;
+        // A failed sync can drop records, and no later sync stores them. The gap would hide all later records.
+        if self.may_lack_records {
+            self.recent.write_at(&self.records, 0)?;
+            self.may_lack_records = false;
         }
-        let outcome = self.recent.sync();
-        self.needs_rewrite = outcome.is_err();
-        outcome
+        let record = format!("{}{text}\0", checksum(&self.base_text, text)).into_bytes();
+        self.recent.write_at(&[&record[..], &[0]].concat(), self.records.len() as u64)?;
+        self.records.extend(record);
+        if sync { self.recent.sync().inspect_err(|_| self.may_lack_records = true) } else { Ok(()) }
     }
 
     /// Replaces `nodes.conf` and syncs it. Removes the records.
@@ -123,7 +118,7 @@ impl ClusterConfigFile {
         let parent = File::open(directory::parent_of(&self.path))?;
         fs::rename(&temporary, &self.path)?;
         // If the sync fails, a power failure can bring back the old file, for which new records are invalid.
-        (self.base_text, self.recent_end) = (String::new(), 0);
+        (self.base_text, self.records) = (String::new(), Vec::new());
         directory::sync(&parent)?;
         self.base_text = text;
         self.recent.write_at(&[0], 0)
@@ -157,6 +152,8 @@ mod tests {
                 drop(file);
                 file = open(&disk).0;
             }
+            // The system may also drop these bytes from its cache.
+            file.recent.write_at(&[0; 512], 1024).unwrap();
             file.append("vote\n", true).unwrap();
             drop(file);
             assert_eq!(open(&disk.after_crash(1)).1, "vote\n", "with a restart: {restarts}");
@@ -180,7 +177,7 @@ mod tests {
         open().0.append("three\n", false).unwrap();
         assert_eq!((open().1, fs::read_to_string(&path).unwrap()), ("three\n".into(), "one\n".into()));
         let (file, _) = open();
-        file.recent.write_at(b"x", file.recent_end as u64 - 3).unwrap();
+        file.recent.write_at(b"x", file.records.len() as u64 - 3).unwrap();
         drop(file);
         assert_eq!(open().1, "two\n", "an incomplete record is ignored");
         open().0.replace("one\n".into()).unwrap();

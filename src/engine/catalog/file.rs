@@ -8,8 +8,7 @@
 //! payload with all items | payload with one library | payload with one library | ...
 //! ```
 //! Each payload has the format of FUNCTION DUMP. A later item replaces an earlier one with the same name. FUNCTION
-//! LOAD appends a payload to a file that this process wrote. All other changes write a new file and rename it. See
-//! [`super::payload_file`].
+//! LOAD appends a payload. All other changes write a new file and rename it. See [`super::payload_file`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +16,7 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Item, ItemName};
 
-use super::payload_file::{append_payload, payloads, write_and_rename};
+use super::payload_file::{append_payload, payloads, rewrite_in_place, write_and_rename};
 use super::{Catalog, history};
 use crate::engine::script::flags;
 use crate::log::journal_health::JournalError;
@@ -60,9 +59,9 @@ pub struct CatalogFile {
 }
 
 impl CatalogFile {
-    /// Stores the catalog in the directory of a log. Writes nothing if the file already has this catalog.
+    /// Stores the catalog in the directory of a log. Keeps the file if it already has this catalog.
     pub fn create(storage: &Arc<dyn Storage>, set: &Catalog) -> io::Result<CatalogFile> {
-        // On a full disk the server must still start. So the file is only written if its content changes.
+        // On a full disk the server must still start. So a new file is only written if the content changes.
         if let Ok(bytes) = read_file(&**storage, FILE_NAME)
             && let Ok((codes, end)) = decode(&bytes)
             && codes.iter().map(Vec::as_slice).eq(set.items())
@@ -71,9 +70,11 @@ impl CatalogFile {
             if bytes.len() > end {
                 file.set_len(end as u64)?;
             }
-            // After a failed sync, the last payload may be only in the page cache. A crash would then hide all payloads
-            // after it. So the next change writes a new file.
-            return Ok(CatalogFile { rewrite_at: 0, ..CatalogFile::new(storage, Stage::Idle, file, end) });
+            let mut stored = CatalogFile::new(storage, Stage::Idle, file, end);
+            if rewrite_in_place(&*stored.file, &bytes[..end]).is_err() {
+                stored.rewrite_at = 0;
+            }
+            return Ok(stored);
         }
         let end = write(set.items(), storage)?;
         Ok(CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end))
@@ -259,17 +260,19 @@ mod tests {
 
     #[test]
     fn a_failed_sync_before_a_restart_hides_no_later_library() {
-        let disk = SimulatedDisk::new(1, 1 << 20);
-        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
-        let codes = [code("a", "1"), code("b", &"2".repeat(50_000)), code("c", "3")];
-        let old = CatalogFile::create(&storage, &catalog_of(&codes[..1])).unwrap();
-        // The process ends before it can remove this payload.
-        old.file.write_at(&payload(&codes[1..2]), old.end).unwrap();
-        disk.plan_failure(DiskOperation::Sync, 0, 1, libc::EIO);
-        old.file.sync().unwrap_err();
-        let loaded = catalog_of(&codes[..2]);
-        CatalogFile::create(&storage, &loaded).unwrap().add(&codes[2], &loaded).unwrap();
-        assert_eq!(read(&disk.after_crash(1)).unwrap(), codes);
+        for failures_at_start in [0, 1] {
+            let disk = SimulatedDisk::new(1, 1 << 20);
+            let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+            let codes = [code("a", "1"), code("b", &"2".repeat(50_000)), code("c", "3")];
+            let old = CatalogFile::create(&storage, &catalog_of(&codes[..1])).unwrap();
+            // The process ends before it can remove this payload.
+            old.file.write_at(&payload(&codes[1..2]), old.end).unwrap();
+            disk.plan_failure(DiskOperation::Sync, 0, 1 + failures_at_start, libc::EIO);
+            old.file.sync().unwrap_err();
+            let loaded = catalog_of(&codes[..2]);
+            CatalogFile::create(&storage, &loaded).unwrap().add(&codes[2], &loaded).unwrap();
+            assert_eq!(read(&disk.after_crash(1)).unwrap(), codes);
+        }
     }
 
     #[test]

@@ -23,6 +23,13 @@ pub(super) fn append_payload(file: &dyn StorageFile, mut payload: Vec<u8>, end: 
         .inspect_err(|_| _ = file.set_len(end))
 }
 
+/// Writes the `bytes` that a file already has, and waits until they are on the disk. If an earlier process has ended
+/// after a failed sync, they may be only in the page cache. A power failure would then hide all appended payloads.
+pub(super) fn rewrite_in_place(file: &dyn StorageFile, bytes: &[u8]) -> io::Result<()> {
+    file.write_at(bytes, 0)?;
+    file.sync()
+}
+
 /// Iterates over the finished payloads, up to the first error. Gives the items and the end of each.
 pub(super) fn payloads(bytes: &[u8]) -> impl Iterator<Item = Result<(Vec<Vec<u8>>, usize), LibrariesError>> {
     let mut next = Some(0);

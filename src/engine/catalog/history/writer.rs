@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use cairn_search::Definitions;
 
-use super::{Cause, Digests, Entry, FileInfo, History};
+use super::{Cause, Digests, Entry, FileContent, FileInfo, History};
 use crate::base::clock;
-use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, write_and_rename};
+use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, rewrite_in_place, write_and_rename};
 use crate::log::storage::{Storage, StorageFile};
 
 /// A file of at least this size gets no more entries.
@@ -28,9 +28,8 @@ impl HistoryWriter {
             tracing::warn!("{name} is damaged. A restore to a time before the damage can have later indexes.");
         }
         let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
-        let file = last.map(|last| storage.open(&last.name())).transpose()?;
         let warn = |error: &io::Error| tracing::warn!("The history of the indexes continues in a new file: {error}");
-        let file = file.filter(|file| rewrite_and_sync(&**file).inspect_err(warn).is_ok());
+        let file = last.and_then(|last| open_for_append(&**storage, last).inspect_err(warn).ok());
         let mut writer = HistoryWriter { storage: storage.clone(), history, file };
         let mark = Entry::mark(clock::unix_ms(), Digests::unchanged(current));
         if !writer.history.leads_to(mark.digests.before) {
@@ -127,9 +126,12 @@ impl HistoryWriter {
     }
 }
 
-/// After a failed sync, the last entry may be only in the page cache, and no later sync stores it. A crash would then
-/// hide all entries after it. So this function writes the bytes again.
-fn rewrite_and_sync(file: &dyn StorageFile) -> io::Result<()> {
-    file.write_at(&file.read_all()?, 0)?;
-    file.sync()
+/// Opens a file so that entries can follow its last one.
+fn open_for_append(storage: &dyn Storage, info: &FileInfo) -> io::Result<Arc<dyn StorageFile>> {
+    let file = storage.open(&info.name())?;
+    let bytes = file.read_all()?;
+    if FileContent::decode(&bytes).end != info.end {
+        return Err(io::Error::other(format!("{} has changed", info.name())));
+    }
+    rewrite_in_place(&*file, &bytes).map(|()| file)
 }
