@@ -71,7 +71,8 @@ impl CatalogFile {
                 file.set_len(end as u64)?;
             }
             let mut stored = CatalogFile::new(storage, Stage::Idle, file, end);
-            if rewrite_in_place(&*stored.file, &bytes[..end]).is_err() {
+            if let Err(error) = rewrite_in_place(&*stored.file, &bytes[..end]) {
+                tracing::warn!("The next change of the functions or indexes needs a new file: {error}");
                 stored.rewrite_at = 0;
             }
             return Ok(stored);

@@ -93,7 +93,7 @@ fn check_commands(file: &File) -> Result<(), ToolError> {
             Err(error) => break error.to_string(),
         }
     };
-    Err(failed(format!("{reason}. The copies before it are usable. Rename the file to continue.")))
+    Err(failed(format!("{reason}. The copies before it are usable. Rename the file first.")))
 }
 
 fn failed(error: impl Display) -> ToolError {
