@@ -66,14 +66,13 @@ impl CatalogFile {
             && let Ok((codes, end)) = decode(&bytes)
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
-            let file = storage.open(FILE_NAME)?;
-            if bytes.len() > end {
-                file.set_len(end as u64)?;
-            }
-            let mut stored = CatalogFile::new(storage, Stage::Idle, file, end);
-            if let Err(error) = rewrite_in_place(&*stored.file, &bytes[..end]) {
+            let mut stored = CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end);
+            // The first byte of an unfinished payload must be on the disk before the payload is removed.
+            if let Err(error) = rewrite_in_place(&*stored.file, &bytes[..bytes.len().min(end + 1)]) {
                 tracing::warn!("The next change of the functions or indexes needs a new file: {error}");
                 stored.rewrite_at = 0;
+            } else if bytes.len() > end {
+                stored.file.set_len(end as u64)?;
             }
             return Ok(stored);
         }
@@ -273,6 +272,25 @@ mod tests {
             let loaded = catalog_of(&codes[..2]);
             CatalogFile::create(&storage, &loaded).unwrap().add(&codes[2], &loaded).unwrap();
             assert_eq!(read(&disk.after_crash(1)).unwrap(), codes);
+        }
+    }
+
+    #[test]
+    fn a_failed_sync_of_a_finished_library_damages_no_file() {
+        let codes = [code("a", "1"), code("b", &"2".repeat(5_000))];
+        let loaded = catalog_of(&codes[..1]);
+        for (seed, failures) in (0..16).flat_map(|seed| [(seed, 1), (seed, 3)]) {
+            let disk = SimulatedDisk::new(seed, 1 << 20);
+            let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+            let assert_survives_crashes =
+                || (0..32).for_each(|crash| assert_eq!(read(&disk.after_crash(crash)).unwrap()[0], codes[0]));
+            let mut file = CatalogFile::create(&storage, &loaded).unwrap();
+            disk.plan_failure(DiskOperation::Sync, 1, failures, libc::EIO);
+            file.add(&codes[1], &loaded).unwrap_err();
+            assert_eq!(read(&disk).unwrap(), codes[..1]);
+            assert_survives_crashes();
+            CatalogFile::create(&storage, &loaded).unwrap();
+            assert_survives_crashes();
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The first byte of an appended payload stays 0 until all its other bytes are on the disk. So after a crash, a reader
 //! can ignore a payload that was not finished. Every other error means that the file is damaged.
+//!
+//! A failed sync may still have stored the first byte. So the other bytes of such a payload may only be removed or
+//! overwritten after a 0 is on the disk again.
 
 use std::io;
 use std::sync::Arc;
@@ -13,20 +16,26 @@ use crate::rdb::libraries::{self, LibrariesError};
 pub(super) const UNFINISHED: u8 = 0;
 
 /// Writes a payload at `end`, with its first byte last, and waits until it is on the disk. After an error, tries to
-/// remove it.
+/// hide it from readers.
 pub(super) fn append_payload(file: &dyn StorageFile, mut payload: Vec<u8>, end: u64) -> io::Result<()> {
     let first = std::mem::replace(&mut payload[0], UNFINISHED);
-    file.write_at(&payload, end)
-        .and_then(|()| file.sync())
-        .and_then(|()| file.write_at(&[first], end))
-        .and_then(|()| file.sync())
-        .inspect_err(|_| _ = file.set_len(end))
+    write_and_sync(file, &payload, end).inspect_err(|_| _ = file.set_len(end))?;
+    write_and_sync(file, &[first], end).inspect_err(|_| _ = mark_unfinished(file, end))
+}
+
+/// Hides the payload at `start` from readers, also after a power failure.
+pub(super) fn mark_unfinished(file: &dyn StorageFile, start: u64) -> io::Result<()> {
+    write_and_sync(file, &[UNFINISHED], start)
 }
 
 /// Writes the `bytes` that a file already has, and waits until they are on the disk. If an earlier process has ended
 /// after a failed sync, they may be only in the page cache. A power failure would then hide all appended payloads.
 pub(super) fn rewrite_in_place(file: &dyn StorageFile, bytes: &[u8]) -> io::Result<()> {
-    file.write_at(bytes, 0)?;
+    write_and_sync(file, bytes, 0)
+}
+
+fn write_and_sync(file: &dyn StorageFile, bytes: &[u8], at: u64) -> io::Result<()> {
+    file.write_at(bytes, at)?;
     file.sync()
 }
 
@@ -44,7 +53,7 @@ pub(super) fn payloads(bytes: &[u8]) -> impl Iterator<Item = Result<(Vec<Vec<u8>
 pub(super) fn write_and_rename(storage: &dyn Storage, name: &str, bytes: &[u8]) -> io::Result<Arc<dyn StorageFile>> {
     let new_name = format!("{name}.new");
     let file = storage.create(&new_name)?;
-    let written = file.write_at(bytes, 0).and_then(|()| file.sync()).and_then(|()| storage.rename(&new_name, name));
+    let written = write_and_sync(&*file, bytes, 0).and_then(|()| storage.rename(&new_name, name));
     // An incomplete file would keep the last free space of a full disk.
     written.map(|()| file).inspect_err(|_| _ = storage.remove(&new_name))
 }

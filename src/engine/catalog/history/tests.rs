@@ -96,6 +96,24 @@ fn a_failed_sync_before_a_restart_hides_no_later_entry() {
 }
 
 #[test]
+fn a_failed_sync_of_a_finished_entry_damages_no_file() {
+    let entry = |count| Entry::between(&definitions(1), &definitions(count), 15, Cause::Command).unwrap();
+    for (seed, failures) in (0..8).flat_map(|seed| [(seed, 1), (seed, 2)]) {
+        let disk = SimulatedDisk::new(seed, 1 << 20);
+        let mut writer = open(&disk, 0);
+        add_word(&mut writer, 1, 10);
+        let assert_survives_crashes =
+            || (0..4).for_each(|crash| assert_eq!(restore(&disk.after_crash(4 * seed + crash), 1, 5), Some(0)));
+        disk.plan_failure(DiskOperation::Sync, 1, failures, libc::EIO);
+        writer.append(&entry(2)).unwrap_err();
+        assert_survives_crashes();
+        disk.clear_failures();
+        writer.reserve(&entry(3)).unwrap();
+        assert_survives_crashes();
+    }
+}
+
+#[test]
 fn a_copy_has_the_entries_up_to_a_moment() {
     let (disk, copy) = (history_of(11).1, SimulatedDisk::new(1, 4 << 20));
     History::read(&disk).unwrap().copy_until(&disk, 75, &copy).unwrap();

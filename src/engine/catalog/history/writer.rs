@@ -7,7 +7,9 @@ use cairn_search::Definitions;
 
 use super::{Cause, Digests, Entry, FileContent, FileInfo, History};
 use crate::base::clock;
-use crate::engine::catalog::payload_file::{UNFINISHED, append_payload, rewrite_in_place, write_and_rename};
+use crate::engine::catalog::payload_file::{
+    UNFINISHED, append_payload, mark_unfinished, rewrite_in_place, write_and_rename,
+};
 use crate::log::storage::{Storage, StorageFile};
 
 /// A file of at least this size gets no more entries.
@@ -18,6 +20,8 @@ pub struct HistoryWriter {
     pub history: History,
     /// The last file. `None` if the next entry needs a new file.
     file: Option<Arc<dyn StorageFile>>,
+    /// True if an append has failed, and the disk may still have its entry after the end of `file`.
+    may_have_failed_entry: bool,
 }
 
 impl HistoryWriter {
@@ -30,7 +34,7 @@ impl HistoryWriter {
         let last = history.files.last().filter(|last| last.end < FULL_BYTES && history.last_digests.is_some());
         let warn = |error: &io::Error| tracing::warn!("The history of the indexes continues in a new file: {error}");
         let file = last.and_then(|last| open_for_append(&**storage, last).inspect_err(warn).ok());
-        let mut writer = HistoryWriter { storage: storage.clone(), history, file };
+        let mut writer = HistoryWriter { storage: storage.clone(), history, file, may_have_failed_entry: false };
         let mark = Entry::mark(clock::unix_ms(), Digests::unchanged(current));
         if !writer.history.leads_to(mark.digests.before) {
             writer.history.gap_ms = writer.history.gap_ms.max(mark.time_ms);
@@ -62,7 +66,12 @@ impl HistoryWriter {
     /// Returns the file and the offset for the next entry.
     fn place(&mut self) -> io::Result<(Arc<dyn StorageFile>, u64)> {
         let file = self.file.clone().map_or_else(|| self.begin_file(), Ok)?;
-        Ok((file, self.history.files.last().expect("there is a file").end))
+        let end = self.history.files.last().expect("there is a file").end;
+        if self.may_have_failed_entry {
+            mark_unfinished(&*file, end)?;
+            self.may_have_failed_entry = false;
+        }
+        Ok((file, end))
     }
 
     /// Reserves disk space, so that [`HistoryWriter::append`] of this entry needs none.
@@ -78,7 +87,7 @@ impl HistoryWriter {
         let end = start + payload.len() as u64;
         // A reader stops at this byte. The rest of an unfinished entry can follow it.
         payload.push(UNFINISHED);
-        append_payload(&*file, payload, start)?;
+        append_payload(&*file, payload, start).inspect_err(|_| self.may_have_failed_entry = true)?;
         self.history.files.last_mut().expect("there is a file").end = end;
         self.history.add_entry(entry);
         if end >= FULL_BYTES {
