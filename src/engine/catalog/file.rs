@@ -67,12 +67,12 @@ impl CatalogFile {
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
             let mut stored = CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end);
-            // The first byte of an unfinished payload must be on the disk before the payload is removed.
-            if let Err(error) = rewrite_in_place(&*stored.file, &bytes[..bytes.len().min(end + 1)]) {
+            // The 0 that begins an unfinished payload must be on the disk before the payload is removed.
+            let repaired = rewrite_in_place(&*stored.file, &bytes[..bytes.len().min(end + 1)])
+                .and_then(|()| if bytes.len() > end { stored.file.set_len(end as u64) } else { Ok(()) });
+            if let Err(error) = repaired {
                 tracing::warn!("The next change of the functions or indexes needs a new file: {error}");
                 stored.rewrite_at = 0;
-            } else if bytes.len() > end {
-                stored.file.set_len(end as u64)?;
             }
             return Ok(stored);
         }
@@ -147,8 +147,12 @@ impl CatalogFile {
         }
         let payload = encode([code].into_iter());
         let end = self.end + payload.len() as u64;
-        // After an error, the content of the file is unknown. So the next change writes a new file.
-        append_payload(&*self.file, payload, self.end).inspect_err(|_| self.rewrite_at = 0)?;
+        if let Err(error) = append_payload(&*self.file, payload, self.end) {
+            // The file may have the library now. Write a new file without it, at the latest with the next change.
+            self.rewrite_at = 0;
+            let _ = self.replace(set.items());
+            return Err(error);
+        }
         self.end = end;
         Ok(())
     }
@@ -277,9 +281,12 @@ mod tests {
 
     #[test]
     fn a_failed_sync_of_a_finished_library_damages_no_file() {
-        let codes = [code("a", "1"), code("b", &"2".repeat(5_000))];
+        // The second payload begins a sector, so a rewrite of the first one does not store its first byte.
+        let mut firsts = (1..512).map(|length| code("a", &"1".repeat(length)));
+        let first = firsts.find(|first| payload(std::slice::from_ref(first)).len() == 512).unwrap();
+        let codes = [first, code("b", &"2".repeat(5_000))];
         let loaded = catalog_of(&codes[..1]);
-        for (seed, failures) in (0..16).flat_map(|seed| [(seed, 1), (seed, 3)]) {
+        for (seed, failures) in (0..16).flat_map(|seed| (1..=4).map(move |failures| (seed, failures))) {
             let disk = SimulatedDisk::new(seed, 1 << 20);
             let storage: Arc<dyn Storage> = Arc::new(disk.clone());
             let assert_survives_crashes =
@@ -292,6 +299,17 @@ mod tests {
             CatalogFile::create(&storage, &loaded).unwrap();
             assert_survives_crashes();
         }
+    }
+
+    #[test]
+    fn a_refused_library_is_removed_if_it_cannot_be_hidden() {
+        let (disk, codes) = (SimulatedDisk::new(1, 1 << 20), [code("a", "1"), code("b", "2")]);
+        let loaded = catalog_of(&codes[..1]);
+        let mut file = CatalogFile::create(&(Arc::new(disk.clone()) as _), &loaded).unwrap();
+        disk.plan_failure(DiskOperation::Sync, 1, 1, libc::EIO);
+        disk.plan_failure(DiskOperation::Write, 2, 1, libc::EIO);
+        file.add(&codes[1], &loaded).unwrap_err();
+        assert_eq!(read(&disk).unwrap(), codes[..1]);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! The first byte of an appended payload stays 0 until all its other bytes are on the disk. So after a crash, a reader
 //! can ignore a payload that was not finished. Every other error means that the file is damaged.
 //!
-//! A failed sync may still have stored the first byte. So the other bytes of such a payload may only be removed or
-//! overwritten after a 0 is on the disk again.
+//! A failed sync may still have stored the final first byte. So the other bytes of such a payload may only be removed
+//! or overwritten after a 0 is on the disk again.
 
 use std::io;
 use std::sync::Arc;

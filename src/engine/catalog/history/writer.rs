@@ -20,7 +20,7 @@ pub struct HistoryWriter {
     pub history: History,
     /// The last file. `None` if the next entry needs a new file.
     file: Option<Arc<dyn StorageFile>>,
-    /// True if an append has failed, and the disk may still have its entry after the end of `file`.
+    /// True if the disk may still have a failed entry after the last valid entry of `file`.
     may_have_failed_entry: bool,
 }
 
