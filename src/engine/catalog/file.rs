@@ -67,7 +67,7 @@ impl CatalogFile {
             && codes.iter().map(Vec::as_slice).eq(set.items())
         {
             let mut stored = CatalogFile::new(storage, Stage::Idle, storage.open(FILE_NAME)?, end);
-            // The 0 that begins an unfinished payload must be on the disk before the payload is removed.
+            // An unfinished payload can follow `end`. Sync its first byte, which is 0, before the payload is removed.
             let repaired = rewrite_in_place(&*stored.file, &bytes[..bytes.len().min(end + 1)])
                 .and_then(|()| if bytes.len() > end { stored.file.set_len(end as u64) } else { Ok(()) });
             if let Err(error) = repaired {
@@ -148,7 +148,7 @@ impl CatalogFile {
         let payload = encode([code].into_iter());
         let end = self.end + payload.len() as u64;
         if let Err(error) = append_payload(&*self.file, payload, self.end) {
-            // The file may have the library now. Write a new file without it, at the latest with the next change.
+            // The file may contain the refused library, so write a new file. If this fails, the next change writes it.
             self.rewrite_at = 0;
             let _ = self.replace(set.items());
             return Err(error);
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_failed_sync_of_a_finished_library_damages_no_file() {
-        // The second payload begins a sector, so a rewrite of the first one does not store its first byte.
+        // The first payload fills exactly one sector. So the two payloads share no sector.
         let mut firsts = (1..512).map(|length| code("a", &"1".repeat(length)));
         let first = firsts.find(|first| payload(std::slice::from_ref(first)).len() == 512).unwrap();
         let codes = [first, code("b", &"2".repeat(5_000))];

@@ -3,8 +3,8 @@
 //! The first byte of an appended payload stays 0 until all its other bytes are on the disk. So after a crash, a reader
 //! can ignore a payload that was not finished. Every other error means that the file is damaged.
 //!
-//! A failed sync may still have stored the final first byte. So the other bytes of such a payload may only be removed
-//! or overwritten after a 0 is on the disk again.
+//! If the last sync of a payload fails, the payload can still be finished on the disk. So set its first byte to 0 and
+//! sync it before you remove or overwrite the other bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(super) fn append_payload(file: &dyn StorageFile, mut payload: Vec<u8>, end: 
     write_and_sync(file, &[first], end).inspect_err(|_| _ = mark_unfinished(file, end))
 }
 
-/// Hides the payload at `start` from readers, also after a power failure.
+/// Sets the first byte of the payload at `start` to 0, and syncs it. Readers then ignore the payload.
 pub(super) fn mark_unfinished(file: &dyn StorageFile, start: u64) -> io::Result<()> {
     write_and_sync(file, &[UNFINISHED], start)
 }

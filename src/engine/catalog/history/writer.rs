@@ -20,7 +20,7 @@ pub struct HistoryWriter {
     pub history: History,
     /// The last file. `None` if the next entry needs a new file.
     file: Option<Arc<dyn StorageFile>>,
-    /// True if the disk may still have a failed entry after the last valid entry of `file`.
+    /// True if the last append has failed. Its entry can still be finished on the disk.
     may_have_failed_entry: bool,
 }
 
