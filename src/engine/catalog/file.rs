@@ -116,8 +116,17 @@ impl CatalogFile {
         }
     }
 
-    /// Replaces all items.
-    pub fn replace<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
+    /// Replaces the items of `old` by `codes`. After an error, tries to keep the items of `old` in the file.
+    pub fn replace<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>, old: &Catalog) -> io::Result<()> {
+        let outcome = self.write_new_file(codes);
+        // The sync of the directory can fail after the rename. Then the file contains the refused change.
+        if outcome.is_err() && self.stage == Stage::Idle {
+            let _ = self.write_new_file(old.items());
+        }
+        outcome
+    }
+
+    fn write_new_file<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
         let storage = &self.storage;
         *self = match self.stage {
             Stage::Idle => {
@@ -143,14 +152,14 @@ impl CatalogFile {
         if set.libraries().len() == 0 || !may_append {
             // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
             // like a valid file without libraries.
-            return self.replace(set.items().chain([code]));
+            return self.replace(set.items().chain([code]), set);
         }
         let payload = encode([code].into_iter());
         let end = self.end + payload.len() as u64;
         if let Err(error) = append_payload(&*self.file, payload, self.end) {
             // The file may contain the refused library, so write a new file. If this fails, the next change writes it.
             self.rewrite_at = 0;
-            let _ = self.replace(set.items());
+            let _ = self.write_new_file(set.items());
             return Err(error);
         }
         self.end = end;
@@ -310,6 +319,17 @@ mod tests {
         disk.plan_failure(DiskOperation::Write, 2, 1, libc::EIO);
         file.add(&codes[1], &loaded).unwrap_err();
         assert_eq!(read(&disk).unwrap(), codes[..1]);
+    }
+
+    #[test]
+    fn a_change_is_removed_if_the_sync_of_its_directory_fails() {
+        let (disk, codes) = (SimulatedDisk::new(1, 1 << 20), [code("a", "1"), code("b", "2")]);
+        let loaded = catalog_of(&codes[..1]);
+        let mut file = CatalogFile::create(&(Arc::new(disk.clone()) as _), &loaded).unwrap();
+        disk.plan_failure(DiskOperation::SyncDirectory, 0, 1, libc::EIO);
+        file.replace(catalog_of(&codes).items(), &loaded).unwrap_err();
+        assert_eq!(read(&disk).unwrap(), codes[..1]);
+        assert_eq!(read(&disk.after_crash(1)).unwrap(), codes[..1]);
     }
 
     #[test]

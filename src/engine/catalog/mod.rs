@@ -228,7 +228,7 @@ impl CatalogStore {
             let stored = if is_in_transaction { history.reserve(&entry) } else { history.append(&entry) };
             stored.map_err(CatalogError::Write)?;
         }
-        file.replace(set.items()).map_err(CatalogError::Write)?;
+        file.replace(set.items(), &self.current()).map_err(CatalogError::Write)?;
         *self.current.write() = Arc::new(set);
         Ok(result)
     }
