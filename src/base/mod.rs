@@ -22,6 +22,7 @@ pub mod memory;
 pub mod memory_limit;
 pub mod number;
 pub mod open_files;
+pub mod pieces;
 pub mod process;
 pub mod process_title;
 pub mod quoting;

@@ -19,6 +19,7 @@ pub mod search;
 pub mod shutdown;
 pub mod state;
 pub mod statistics;
+pub mod temporary_files;
 pub mod worker;
 
 pub use self::clients::session::Session;

@@ -3,15 +3,14 @@
 //! The effect of a large value goes to a temporary file, so that the value needs its memory only once.
 
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
 
 use super::context::Cx;
 use super::effects::reserve_log_space;
 use super::spec::category;
-use crate::base::{memory, read_only_map};
+use crate::base::read_only_map;
 use crate::engine::OnExpired;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
-use crate::engine::replication::full_sync::{has_temporary_space, unlinked_file};
+use crate::engine::temporary_files::{effect_file, has_temporary_space};
 use crate::log::record::OwnedEffect;
 use crate::resp::ReplyError;
 use crate::store::{DbIndex, EntryRef, ValueType};
@@ -40,8 +39,7 @@ pub fn rebuild_effect(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> Vec<Effec
 }
 
 fn rebuild_in_file(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> io::Result<Vec<EffectCommand>> {
-    let name = format!("temp-effect-{}-{}", std::process::id(), memory::thread_index());
-    let mut file = BufWriter::with_capacity(FILE_BUFFER_BYTES, unlinked_file(Path::new(&name))?);
+    let mut file = BufWriter::with_capacity(FILE_BUFFER_BYTES, effect_file()?);
     let (mut lengths, mut result) = (Vec::new(), Ok(()));
     let write = |command: &[&[u8]]| {
         if result.is_ok() {

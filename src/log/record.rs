@@ -412,6 +412,10 @@ impl OwnedEffect {
     pub fn view(&self) -> EncodedEffect<'_> {
         EncodedEffect(&self.0)
     }
+
+    pub fn into_bytes(self) -> Bytes {
+        self.0
+    }
 }
 
 impl fmt::Debug for EncodedEffect<'_> {

@@ -1,11 +1,11 @@
 //! Changes for the journal: a change of one slot, or all changes of a transaction.
 
+use bytes::Bytes;
+
 use super::record::{self, EncodedEffect, OwnedEffect, Record, RecordHeader, RecordKind};
 use super::replication::LogWrite;
 use crate::base::key_slot::SlotId;
-
-/// An owned effect of this length is kept instead of copied.
-const LONG_EFFECT_BYTES: usize = 4096;
+use crate::base::pieces::Pieces;
 
 /// One effect on one slot.
 #[derive(Clone, Copy, Debug)]
@@ -36,45 +36,48 @@ impl SlotChange<'_> {
 /// The changes of one transaction, in the order of execution, with encoded effects. Can be cleared and used again.
 #[derive(Debug, Default)]
 pub struct TransactionBuffer {
-    /// Header of each part, and the offset in `effects` where its effect ends. The next effect begins there.
+    /// The header of each part, and the length of its effect.
     parts: Vec<(RecordHeader, usize)>,
-    effects: Vec<u8>,
-    /// The long effects, in order. They are not copied, so their parts have no bytes in `effects`.
-    long_effects: Vec<OwnedEffect>,
+    effects: Pieces,
     record_bytes: usize,
 }
 
 impl TransactionBuffer {
     pub fn push(&mut self, change: &SlotChange<'_>) {
-        let start = self.effects.len();
-        let effect_bytes = record::effect_bytes(change.arguments);
-        self.effects.resize(start + effect_bytes, 0);
-        record::write_effect(&mut self.effects[start..], change.arguments);
+        let (effects, effect_bytes) = (self.effects.open(), record::effect_bytes(change.arguments));
+        let start = effects.len();
+        effects.resize(start + effect_bytes, 0);
+        record::write_effect(&mut effects[start..], change.arguments);
         self.end_part(change, effect_bytes);
     }
 
-    /// Like [`TransactionBuffer::push`], with `effect` in place of the arguments of `change`.
+    /// Like [`TransactionBuffer::push`], with a copy of `effect` in place of the arguments of `change`.
+    pub fn push_encoded(&mut self, change: &SlotChange<'_>, effect: EncodedEffect<'_>) {
+        self.effects.open().extend_from_slice(effect.bytes());
+        self.end_part(change, effect.bytes().len());
+    }
+
+    /// Like [`TransactionBuffer::push_encoded`], but without a copy.
     pub fn push_owned(&mut self, change: &SlotChange<'_>, effect: OwnedEffect) {
-        let effect_bytes = effect.view().bytes().len();
-        if effect_bytes < LONG_EFFECT_BYTES {
-            self.effects.extend_from_slice(effect.view().bytes());
-        } else {
-            self.long_effects.push(effect);
-        }
-        self.end_part(change, effect_bytes);
+        self.end_part(change, effect.view().bytes().len());
+        self.effects.push(effect.into_bytes());
     }
 
     fn end_part(&mut self, change: &SlotChange<'_>, effect_bytes: usize) {
-        self.parts.push((change.header(0), self.effects.len()));
+        self.parts.push((change.header(0), effect_bytes));
         self.record_bytes += record::record_bytes(effect_bytes);
+    }
+
+    /// See [`Pieces::close_if_full`].
+    #[inline]
+    pub fn store_full_piece(&mut self, store: impl FnOnce(Vec<u8>) -> Bytes) {
+        self.effects.close_if_full(store);
     }
 
     /// Appends the changes of `other`.
     pub fn extend(&mut self, other: &TransactionBuffer) {
-        let start = self.effects.len();
-        self.effects.extend_from_slice(&other.effects);
-        self.long_effects.extend_from_slice(&other.long_effects);
-        self.parts.extend(other.parts.iter().map(|(header, end)| (*header, start + end)));
+        self.effects.extend(&other.effects);
+        self.parts.extend_from_slice(&other.parts);
         self.record_bytes += other.record_bytes;
     }
 
@@ -99,13 +102,13 @@ impl TransactionBuffer {
 
     /// Returns all parts as records.
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
-        let (mut start, mut long_effects) = (0, self.long_effects.iter());
-        self.parts.iter().map(move |(header, end)| {
-            let effect = match &self.effects[std::mem::replace(&mut start, *end)..*end] {
-                [] => long_effects.next().expect("each encoded effect has bytes").view(),
-                bytes => EncodedEffect(bytes),
-            };
-            Record { header: *header, effect }
+        let (mut pieces, mut rest) = (self.effects.iter(), &[][..]);
+        self.parts.iter().map(move |(header, length)| {
+            if rest.is_empty() {
+                rest = pieces.next().expect("each part has an effect");
+            }
+            let effect = rest.split_off(..*length).expect("an effect is in one piece");
+            Record { header: *header, effect: EncodedEffect(effect) }
         })
     }
 
@@ -117,7 +120,6 @@ impl TransactionBuffer {
     pub fn clear(&mut self) {
         self.parts.clear();
         self.effects.clear();
-        self.long_effects.clear();
         self.record_bytes = 0;
     }
 

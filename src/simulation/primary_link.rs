@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use super::network::Endpoint;
 use super::server::ServerState;
 use crate::engine::clients::ClientKind;
-use crate::engine::replication::full_sync::unlinked_file;
+use crate::engine::temporary_files::unlinked_file;
 use crate::log::storage::UNLIMITED_BYTES;
 use crate::net::connection::Connection;
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};

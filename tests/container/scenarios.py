@@ -245,6 +245,25 @@ def paused_replica(start):
     assert replica.digest() == digest
 
 
+def large_transaction(start):
+    """One script overwrites a fifth of a full server, with and without a log, while a replica follows."""
+    script = "for i = 0, ARGV[1] - 1 do redis.call('SET', 'key:' .. i, string.rep(ARGV[2], 32000)) end"
+    for options in ((), ("--appendonly", "no")):
+        primary, replica = start(*options), start(*options)
+        replica.run("REPLICAOF", "127.0.0.1", primary.port)
+        count = fill(primary, 0.78, length=32_000)
+        wait_until(lambda primary=primary: primary.run("WAIT", 1, 1000) == 1, "the sync")
+        primary.run("EVAL", script, 0, count // 5, "x")
+        wait_until(lambda primary=primary: primary.run("WAIT", 1, 1000) == 1, "the stream")
+        assert replica.run("GET", f"key:{count // 5 - 1}") == b"x" * 32_000
+        assert replica.digest() == primary.digest()
+        if not options:
+            assert primary.info("sync_full") == 1
+            restart(primary, primary.kill)
+        replica.kill()
+        primary.kill()
+
+
 def backup(start):
     """A server saves a snapshot, and gives backups of the present and of an earlier time. Another one restores them."""
     server = start("--log-retention", "3600", *NO_CHECKPOINTS)
@@ -275,5 +294,6 @@ SCENARIOS = [
     indexes,
     full_sync,
     paused_replica,
+    large_transaction,
     backup,
 ]

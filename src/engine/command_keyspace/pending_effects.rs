@@ -3,6 +3,8 @@
 //! Most commands have one effect, which is propagated at once. Two kinds of effects are collected first: the effects of
 //! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
 //! Changes of the catalog can belong to the collected effects, too.
+//!
+//! If the data leaves no room for the effects of a large transaction, they wait in temporary files.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,9 @@ use crate::engine::replication::replication_stream::ReplicationCommands;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;
+
+/// Longer effects of one command are not copied. They are usually in a file already.
+const COPIED_BYTES_MAX: usize = 1 << 20;
 
 pub struct PendingEffects<'a> {
     propagator: Option<Propagator<'a>>,
@@ -85,8 +90,17 @@ impl<'a> PendingEffects<'a> {
     /// [`CommandKeyspace::add_effect`].
     pub fn add_replica_command(&mut self, database: DbIndex, arguments: &[&[u8]]) {
         if self.are_replicated() {
-            self.collected.get_or_insert_default().for_replicas.push(database, arguments);
+            self.collect(|collected| collected.for_replicas.push(database, arguments));
         }
+    }
+
+    #[inline]
+    fn collect(&mut self, push: impl FnOnce(&mut CollectedEffects)) {
+        let (collected, propagator) = (self.collected.get_or_insert_default(), &self.propagator);
+        push(collected);
+        let store = |effects| propagator.as_ref().expect("effects have a receiver").store_effects(effects);
+        collected.for_log.store_full_piece(store);
+        collected.for_replicas.store_full_piece(store);
     }
 
     /// See [`Propagator::set_position_in_doubt`]. If the effects include the catalog,
@@ -227,7 +241,7 @@ impl CommandKeyspace<'_> {
     pub fn add_log_effect(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
         if self.pending_effects.are_logged() {
             let change = self.number_change(id, database, arguments);
-            self.pending_effects.collected.get_or_insert_default().for_log.push(&change);
+            self.pending_effects.collect(|collected| collected.for_log.push(&change));
         }
     }
 
@@ -236,9 +250,13 @@ impl CommandKeyspace<'_> {
         if !self.pending_effects.are_logged() {
             return;
         }
+        let is_large = commands.iter().map(EffectCommand::log_bytes).sum::<usize>() > COPIED_BYTES_MAX;
         for command in commands {
             let change = self.number_change(command.slot(), command.db, &[]);
-            self.pending_effects.collected.get_or_insert_default().for_log.push_owned(&change, command.encoded);
+            self.pending_effects.collect(|collected| match is_large {
+                true => collected.for_log.push_owned(&change, command.encoded),
+                false => collected.for_log.push_encoded(&change, command.encoded.view()),
+            });
         }
     }
 

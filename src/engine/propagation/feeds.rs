@@ -14,6 +14,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -23,6 +24,7 @@ use crate::base::key_slot::SlotId;
 use crate::engine::catalog::Catalog;
 use crate::engine::replication::replication_stream::{ReplicationCursor, ReplicationStream};
 use crate::engine::state::Engine;
+use crate::engine::temporary_files;
 use crate::log::journal_health::JournalError;
 use crate::log::record::RecordHeader;
 use crate::log::transaction::SlotChange;
@@ -205,6 +207,11 @@ impl<'a> Propagator<'a> {
     /// Like [`Propagator::reserve`], for a transaction or script that has changed keys already.
     pub fn reserve_for_rest(&self, bytes: usize) -> Result<(), JournalError> {
         self.sink.map_or(Ok(()), |sink| sink.reserve_for_rest(self.lane, bytes))
+    }
+
+    /// Stores a piece of the effects of a large transaction until its end.
+    pub fn store_effects(&self, effects: Vec<u8>) -> Bytes {
+        temporary_files::store_effects(effects, &self.engine.memory.budget)
     }
 
     /// Returns true if the log accepts effects, or if there is no log.

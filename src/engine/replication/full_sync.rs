@@ -26,8 +26,7 @@ use crate::base::{clock, directory, random};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
-use crate::log::disk::Disk;
-use crate::log::storage::Storage;
+use crate::engine::temporary_files::has_temporary_space;
 use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncSchedule, timeout_ms};
 use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 
@@ -37,8 +36,6 @@ const CANCEL_POLL: Duration = Duration::from_millis(50);
 const DELAY_POLL: Duration = Duration::from_millis(100);
 /// After a file could not be written, full syncs avoid files for this time. The free space does not show a quota.
 const FILE_PAUSE_MS: u64 = 600_000;
-/// Disk space that temporary files leave for the log.
-const LOG_SPACE_BYTES: u64 = 64 << 20;
 
 struct SyncStart {
     /// `None` if the bytes go through the pipe.
@@ -75,19 +72,6 @@ pub struct FullSync {
     is_started: AtomicBool,
     /// True if the writers must stop, for example because the server shuts down.
     is_cancelled: AtomicBool,
-}
-
-/// Creates a file at `path` and removes its name. The space of the file is freed when the file is closed.
-pub fn unlinked_file(path: &Path) -> std::io::Result<File> {
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
-}
-
-/// Returns true if temporary files in the data directory can grow by `bytes`, and still leave space for the log.
-pub fn has_temporary_space(bytes: u64) -> bool {
-    let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes());
-    free_bytes.is_ok_and(|free_bytes| free_bytes >= bytes + LOG_SPACE_BYTES)
 }
 
 const RUNNING: usize = 0;
@@ -425,6 +409,8 @@ mod tests {
     }
 
     fn tempfile() -> std::io::Result<File> {
-        unlinked_file(&std::env::temp_dir().join(format!("cairn-copy-{}", std::process::id())))
+        crate::engine::temporary_files::unlinked_file(
+            &std::env::temp_dir().join(format!("cairn-copy-{}", std::process::id())),
+        )
     }
 }

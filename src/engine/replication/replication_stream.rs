@@ -46,6 +46,8 @@ use crate::store::DbIndex;
 const READ_BYTES_MAX: usize = 16 << 10;
 /// Length of each block except the last.
 const BLOCK_BYTES: usize = 64 << 10;
+/// A large write frees old blocks each time it has added this many bytes.
+const STEP_BYTES: usize = 16 * BLOCK_BYTES;
 /// The part of the lists of blocks and marks that counts for `maxmemory`. It is enough for a backlog of the default size.
 const COUNTED_LIST_BYTES: usize = 2 << 10;
 
@@ -256,7 +258,17 @@ impl BacklogState {
         if self.start + BLOCK_BYTES as u64 > self.backlog_start() {
             return;
         }
-        let count = self.blocks_before(self.kept_start());
+        self.free_blocks(self.blocks_before(self.kept_start()));
+    }
+
+    /// Like [`BacklogState::free_old_blocks`], during a write whose commit follows before the mutex is released. The ring
+    /// will then have all bytes but those of its last block, which can begin in the block before the last one.
+    fn free_blocks_before_commit(&mut self) {
+        let count = (self.kept_start() - self.start) as usize / BLOCK_BYTES;
+        self.free_blocks(count.min(self.blocks.len().saturating_sub(2)));
+    }
+
+    fn free_blocks(&mut self, count: usize) {
         self.blocks.drain(..count);
         self.start += (count * BLOCK_BYTES) as u64;
         shrink_list(&mut self.blocks);

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::engine::replication::full_sync::{has_temporary_space, unlinked_file};
+use crate::engine::temporary_files::{has_temporary_space, unlinked_file};
 
 /// Chunks go to the file while the spool has this many bytes in memory.
 const MEMORY_BYTES_MAX: usize = 4 << 20;

@@ -3,7 +3,10 @@
 //! A write needs its length first, to reserve its offsets. Then it is encoded directly into its queue or block.
 //! [`Encode::encode`] does both steps: in the first step, its output only counts the bytes.
 
+use bytes::Bytes;
+
 use crate::base::number::DecimalText;
+use crate::base::pieces::Pieces;
 use crate::log::replication::Databases;
 use crate::store::DbIndex;
 
@@ -120,7 +123,7 @@ impl<'c, C: AsRef<[&'c [u8]]>, I: IntoIterator<Item = C> + Clone> Encode for Sep
 #[derive(Debug, Default)]
 pub struct ReplicationCommands {
     /// The commands, with a SELECT at each change of the database.
-    encoded: Vec<u8>,
+    encoded: Pieces,
     count: usize,
     /// `None` if there is no command.
     databases: Option<Databases>,
@@ -130,10 +133,16 @@ impl ReplicationCommands {
     pub fn push(&mut self, db: DbIndex, arguments: &[&[u8]]) {
         let databases = self.databases.get_or_insert(Databases { first: db, last: db });
         if std::mem::replace(&mut databases.last, db) != db {
-            self.encoded.put_select(db);
+            self.encoded.open().put_select(db);
         }
-        self.encoded.put_command(arguments);
+        self.encoded.open().put_command(arguments);
         self.count += 1;
+    }
+
+    /// See [`Pieces::close_if_full`].
+    #[inline]
+    pub fn store_full_piece(&mut self, store: impl FnOnce(Vec<u8>) -> Bytes) {
+        self.encoded.close_if_full(store);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -152,12 +161,13 @@ impl Encode for ReplicationCommands {
     }
 
     fn encode(&self, to: &mut impl Output) {
-        if self.count == 1 {
-            return to.put(&self.encoded);
+        if self.count > 1 {
+            to.put_command(&[b"MULTI"]);
         }
-        to.put_command(&[b"MULTI"]);
-        to.put(&self.encoded);
-        to.put_command(&[b"EXEC"]);
+        self.encoded.iter().for_each(|piece| to.put(piece));
+        if self.count > 1 {
+            to.put_command(&[b"EXEC"]);
+        }
     }
 }
 

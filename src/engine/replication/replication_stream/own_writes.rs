@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use super::encode::{Encode, Output, SELECT_BYTES_MAX};
 use super::reservations::Reservation;
-use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream};
+use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream, STEP_BYTES};
 use crate::log::replication::{
     LaneEntry, QUEUED_BYTES_MAX, QueuePosition, StreamFile, StreamWrite, WriteOrigin, WriteQueue, WriteQueues,
 };
@@ -80,9 +80,23 @@ impl Drop for OpenWrite<'_> {
     }
 }
 
-impl Output for BacklogState {
+/// Appends a write in steps, so that it needs no more memory than the backlog and the cursors may keep.
+struct LargeWrite<'a> {
+    state: &'a mut BacklogState,
+    /// The stored stream has the bytes before this offset.
+    stored_end: u64,
+}
+
+impl Output for LargeWrite<'_> {
     fn put(&mut self, bytes: &[u8]) {
-        self.write_to_memory(bytes);
+        for step in bytes.chunks(STEP_BYTES) {
+            self.state.write_to_memory(step);
+            if self.state.end - self.stored_end >= STEP_BYTES as u64 {
+                self.state.write_own(self.stored_end);
+                self.stored_end = self.state.end;
+                self.state.free_blocks_before_commit();
+            }
+        }
     }
 }
 
@@ -133,10 +147,12 @@ impl ReplicationStream {
         let mut state = self.state.lock();
         let reservation = self.reservations.reserve(length, write.databases());
         self.merge_until(&mut state, |state| state.end == reservation.start);
-        encode_reserved(write, reservation, &mut *state);
+        let mut output = LargeWrite { state: &mut state, stored_end: reservation.start };
+        encode_reserved(write, reservation, &mut output);
+        let stored_end = output.stored_end;
         state.database = write.databases().last;
         state.unlogged_starts.push(reservation.start);
-        state.commit_own(reservation.start, lane.file.map(|_| lane.index));
+        state.commit_own(stored_end, lane.file.map(|_| lane.index));
         self.end_append(&mut state);
         OpenWrite { stream: self, entry: lane.entry(), place: Place::Backlog(reservation.start), end: state.end }
     }

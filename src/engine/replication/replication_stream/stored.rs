@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream};
+use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream, STEP_BYTES};
 use crate::log::replication::{self, BlockRing, StreamMark, StreamWriter, WriteOrigin, block_start};
 use crate::replication::resume::ResumedStream;
 use crate::store::DbIndex;
@@ -27,23 +27,30 @@ impl BacklogState {
         let _ = writer.file().clear();
     }
 
-    /// Writes the bytes from the offset `start` on to the stored stream, and commits them. If `lane` is set, they are
-    /// one write that the log does not have yet. The caller must close the entry of this lane when the log has it.
-    pub(super) fn commit_own(&mut self, start: u64, lane: Option<usize>) {
-        let (blocks, database) = (std::mem::take(&mut self.blocks), self.database);
-        let skipped = (start - self.start) as usize;
+    /// Writes the bytes from the offset `start` on to the stored stream, without a commit.
+    pub(super) fn write_own(&mut self, start: u64) {
+        let (blocks, skipped) = (std::mem::take(&mut self.blocks), (start - self.start) as usize);
         self.with_writer(|writer| {
             let mut from = skipped % BLOCK_BYTES;
-            for block in blocks.range(skipped / BLOCK_BYTES..) {
-                writer.write(&block[std::mem::take(&mut from)..])?;
-            }
+            blocks
+                .range(skipped / BLOCK_BYTES..)
+                .try_for_each(|block| writer.write(&block[std::mem::take(&mut from)..]))
+        });
+        self.blocks = blocks;
+    }
+
+    /// Like [`BacklogState::write_own`], with a commit. If `lane` is set, the bytes since the last commit are one write
+    /// that the log does not have yet. The caller must close the entry of this lane when the log has it.
+    pub(super) fn commit_own(&mut self, start: u64, lane: Option<usize>) {
+        self.write_own(start);
+        let database = self.database;
+        self.with_writer(|writer| {
             if let Some(lane) = lane {
                 writer.open(lane, database, WriteOrigin::Direct);
             }
             writer.commit(database);
             Ok(())
         });
-        self.blocks = blocks;
         self.add_mark_if_due();
         self.free_old_blocks();
     }
@@ -206,7 +213,12 @@ impl ReplicationStream {
     pub fn relay(&self, bytes: &[u8], database: DbIndex) {
         let mut state = self.state.lock();
         debug_assert_ne!(state.source, ReplicationSource::Effects, "the stream has one source");
-        state.write_to_memory(bytes);
+        for (number, step) in bytes.chunks(STEP_BYTES).enumerate() {
+            if number > 0 {
+                state.free_blocks_before_commit();
+            }
+            state.write_to_memory(step);
+        }
         state.database = database;
         state.with_writer(|writer| {
             if writer.uncommitted_bytes() != bytes.len() as u64 {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::keepalive::Keepalive;
 use super::{ConnectAttempt, PrimarySocket};
-use crate::engine::replication::full_sync::unlinked_file;
+use crate::engine::temporary_files::unlinked_file;
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::{clock, directory, memory};
 use crate::engine::Engine;
-use crate::engine::replication::full_sync::unlinked_file;
+use crate::engine::temporary_files::unlinked_file;
 use crate::persistence::import;
 use crate::persistence::import::SyncHeader;
 use crate::persistence::load_progress::LoadProgressLogger;

@@ -1,0 +1,52 @@
+//! Files without a name in the data directory, for bytes that do not fit into the memory.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use bytes::Bytes;
+
+use crate::base::budget::Budget;
+use crate::base::{memory, read_only_map};
+use crate::log::disk::Disk;
+use crate::log::storage::Storage;
+
+/// Disk space that temporary files leave for the log.
+const LOG_SPACE_BYTES: u64 = 64 << 20;
+
+/// Creates a file at `path` and removes its name. The space of the file is freed when the file is closed.
+pub fn unlinked_file(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+    std::fs::remove_file(path)?;
+    Ok(file)
+}
+
+/// Creates a file for effects of the calling thread.
+pub fn effect_file() -> io::Result<File> {
+    unlinked_file(Path::new(&format!("temp-effect-{}-{}", std::process::id(), memory::thread_index())))
+}
+
+/// Returns true if temporary files in the data directory can grow by `bytes`, and still leave space for the log.
+pub fn has_temporary_space(bytes: u64) -> bool {
+    let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes());
+    free_bytes.is_ok_and(|free_bytes| free_bytes >= bytes + LOG_SPACE_BYTES)
+}
+
+/// Keeps effects in the room that the data leaves free, or else in a file. On a full disk, they stay in memory.
+#[cold]
+pub fn store_effects(mut effects: Vec<u8>, budget: &Budget) -> Bytes {
+    let in_file = |effects: &[u8]| {
+        let mut file = effect_file()?;
+        file.write_all(effects)?;
+        read_only_map::map_unlinked(file)
+    };
+    // The room must also hold the work beside the data, which may have borrowed it.
+    if !budget.has_room_for_data(budget.leased_bytes() + effects.len() as u64)
+        && has_temporary_space(effects.len() as u64)
+        && let Ok(bytes) = in_file(&effects)
+    {
+        return bytes;
+    }
+    effects.shrink_to_fit();
+    effects.into()
+}
