@@ -41,8 +41,13 @@ impl Pieces {
     }
 
     /// Returns the pieces in order. The bytes of one append are never split.
-    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> + Clone {
         self.closed.iter().map(|piece| &piece[..]).chain([&self.open[..]])
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.closed.is_empty()
     }
 
     pub fn clear(&mut self) {

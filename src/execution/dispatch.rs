@@ -252,7 +252,7 @@ impl<'e> BatchRunner<'e> {
                 return Some(BatchProgress { completed: index, delay_reason: Some(reason) });
             }
             if let Some(relay) = &mut session.relay_buffer {
-                relay.extend_from_slice(batch.raw_bytes(index));
+                relay.open().extend_from_slice(batch.raw_bytes(index));
             }
             let reply_start = session.output_len(out);
             match self.run_request(session, resolved, args, out, &mut shared_guard, started) {
@@ -280,6 +280,7 @@ impl<'e> BatchRunner<'e> {
                 }
                 Err(delay_reason) => {
                     if let Some(relay) = &mut session.relay_buffer {
+                        let relay = relay.open();
                         relay.truncate(relay.len() - batch.raw_bytes(index).len());
                     }
                     return Some(BatchProgress { completed: index, delay_reason: Some(delay_reason) });

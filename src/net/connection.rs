@@ -147,7 +147,7 @@ impl Connection {
         first_bytes: Vec<u8>,
     ) -> Connection {
         let mut session = Session::trusted(handle);
-        session.relay_buffer = Some(Vec::new());
+        session.relay_buffer = Some(Box::default());
         session.reply_mode = ReplyMode::Off;
         let engine = shared.borrow().executor.worker.engine.clone();
         let selected_db = engine.replication.role.selected_db.load(Ordering::Relaxed);

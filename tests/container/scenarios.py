@@ -217,6 +217,10 @@ def is_indexed(server):
     return int(info[info.index(b"indexing") + 1]) == 0
 
 
+def wait_for_stream(primary, replica):
+    wait_until(lambda: replica.info("master_repl_offset") == primary.info("master_repl_offset"), "the stream")
+
+
 def full_sync(start):
     """A full cache gets a replica in a container of the same size, while clients write."""
     primary, replica = start(*CACHE), start(*CACHE)
@@ -225,7 +229,7 @@ def full_sync(start):
     primary.load(lambda number: [("SET", f"key:{number}", value_of(number + 1, 200))], count // 4)
     digest = stop_evictions(primary)
     wait_until(lambda: primary.run("WAIT", 1, 1000) == 1 and replica.info("master_link_status") == "up", "the sync")
-    wait_until(lambda: replica.info("master_repl_offset") == primary.info("master_repl_offset"), "the stream")
+    wait_for_stream(primary, replica)
     assert replica.digest() == digest
     assert primary.info("sync_full") == 1
     restart(replica, replica.kill)
@@ -241,7 +245,7 @@ def paused_replica(start):
     primary.load(lambda number: [("SET", f"key:{number}", value_of(number + 1, 900))], count * 2 // 5)
     digest = stop_evictions(primary)
     replica.process.send_signal(signal.SIGCONT)
-    wait_until(lambda: replica.info("master_repl_offset") == primary.info("master_repl_offset"), "the stream")
+    wait_for_stream(primary, replica)
     assert replica.digest() == digest
 
 
@@ -251,10 +255,11 @@ def large_transaction(start):
     for options in ((), ("--appendonly", "no")):
         primary, replica = start(*options), start(*options)
         replica.run("REPLICAOF", "127.0.0.1", primary.port)
+        wait_until(lambda replica=replica: replica.info("master_link_status") == "up", "the sync")
         count = fill(primary, 0.78, length=32_000)
-        wait_until(lambda primary=primary: primary.run("WAIT", 1, 1000) == 1, "the sync")
+        wait_for_stream(primary, replica)
         primary.run("EVAL", script, 0, count // 5, "x")
-        wait_until(lambda primary=primary: primary.run("WAIT", 1, 1000) == 1, "the stream")
+        wait_for_stream(primary, replica)
         assert replica.run("GET", f"key:{count // 5 - 1}") == b"x" * 32_000
         assert replica.digest() == primary.digest()
         if not options:

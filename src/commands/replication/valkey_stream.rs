@@ -63,7 +63,7 @@ mod tests {
         for line in lines {
             assert!(server.run(line).starts_with("-ERR"), "{line}");
         }
-        server.session(0).relay_buffer = Some(Vec::new());
+        server.session(0).relay_buffer = Some(Box::default());
         for line in lines {
             assert_eq!(server.run(line), "+OK\r\n", "{line}");
         }

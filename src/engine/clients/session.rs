@@ -17,6 +17,7 @@ use super::{ClientHandle, ClientKind, WatchSummary, flag};
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
+use crate::base::pieces::Pieces;
 use crate::base::zero_copy::LendableBuffer;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::cluster::slot_imports::SlotImport;
@@ -194,7 +195,7 @@ pub struct Session {
     pub json_dialect: Dialect,
     /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
     /// transaction is complete. `Some` only if the client is the primary.
-    pub relay_buffer: Option<Vec<u8>>,
+    pub relay_buffer: Option<Box<Pieces>>,
     /// Set if the client is the source of an atomic move.
     pub slot_import: Option<Arc<SlotImport>>,
     /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.

@@ -467,11 +467,11 @@ mod tests {
         let link = Arc::new(ClientHandle::placeholder());
         assert!(engine.attach_link(target.generation, &link));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA);
-        engine.feeds.replication_stream.relay(b"1234567890", 0);
+        engine.feeds.replication_stream.relay([&b"1234567890"[..]], 0);
         engine.detach_link(&link, LinkEnd::Unknown);
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA | restriction::PRIMARY_DOWN);
         assert!(engine.continue_relay(target.generation, Some("def")));
-        engine.feeds.replication_stream.relay(b"12345", 0);
+        engine.feeds.replication_stream.relay([&b"12345"[..]], 0);
 
         engine.become_primary();
         assert_eq!((engine.persistence.restrictions(), engine.config.load().replicaof.clone()), (0, None));

@@ -9,7 +9,7 @@ use super::copy_check;
 use crate::base::number::parse_i64;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::{CloseMode, QueuedCommand};
-use crate::engine::{Engine, Session, Worker};
+use crate::engine::{Engine, Session, Worker, temporary_files};
 use crate::execution::queue;
 use crate::execution::registry::Command;
 use crate::execution::spec::RUNS_QUEUE;
@@ -31,7 +31,7 @@ pub(in crate::execution) fn before_request(worker: &Worker, session: &Session, c
     let Some(request) = session.relay_buffer.as_ref().filter(|_| stream.is_stored()) else { return };
     let transaction = session.transaction.as_ref().filter(|_| command.has(RUNS_QUEUE));
     let selected = transaction.and_then(|transaction| transaction.queue.iter().rev().find_map(selected_database));
-    stream.stage(worker.index, request, selected.unwrap_or(session.stream_db()));
+    stream.stage(worker.index, request.iter(), selected.unwrap_or(session.stream_db()));
 }
 
 fn selected_database(queued: &QueuedCommand) -> Option<DbIndex> {
@@ -52,20 +52,21 @@ pub(in crate::execution) fn after_request(worker: &Worker, session: &mut Session
     }
     let (engine, stream_db) = (&worker.engine, session.stream_db());
     let Some(requests) = &mut session.relay_buffer else { return };
-    requests.extend_from_slice(bytes);
+    requests.open().extend_from_slice(bytes);
     if session.transaction.is_some() || session.close_mode != CloseMode::KeepOpen || requests.is_empty() {
+        requests.close_if_full(|piece| temporary_files::store_effects(piece, &engine.memory.budget));
         return engine.feeds.replication_stream.unstage();
     }
-    append(engine, requests, stream_db);
+    append(engine, requests.iter(), stream_db);
     requests.clear();
-    requests.shrink_to(BUFFER_BYTES_MAX);
+    requests.open().shrink_to(BUFFER_BYTES_MAX);
 }
 
 /// Like [`before_request`], for a run that several threads apply. `database` is the selected database after the run.
 pub(super) fn before_run(worker: &Worker, run: &[u8], database: DbIndex) {
     let stream = &worker.engine.feeds.replication_stream;
     if stream.is_stored() {
-        stream.stage(worker.index, run, database);
+        stream.stage(worker.index, [run], database);
     }
 }
 
@@ -75,13 +76,13 @@ pub(super) fn after_run(worker: &Worker, session: &mut Session, run: &[u8]) {
         copy_check::handle_failures_on_replica(worker, session);
     }
     match session.close_mode {
-        CloseMode::KeepOpen => append(&worker.engine, run, session.stream_db()),
+        CloseMode::KeepOpen => append(&worker.engine, [run], session.stream_db()),
         CloseMode::CloseAfterReply => worker.engine.feeds.replication_stream.unstage(),
     }
 }
 
 #[inline]
-fn append(engine: &Engine, requests: &[u8], database: DbIndex) {
+fn append<'b>(engine: &Engine, requests: impl IntoIterator<Item = &'b [u8]> + Clone, database: DbIndex) {
     engine.feeds.replication_stream.relay(requests, database);
     engine.replication.role.selected_db.store(database, Ordering::Relaxed);
 }

@@ -290,7 +290,7 @@ fn replace_stream(engine: &Engine, rewind: &Rewind, missed: &mut (impl Read + Se
         pending.extend_from_slice(command.bytes);
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
         if !is_in_transaction {
-            engine.feeds.replication_stream.relay(&pending, command.database);
+            engine.feeds.replication_stream.relay([&pending[..]], command.database);
             pending.clear();
         }
         Ok(())

@@ -45,6 +45,29 @@ fn a_large_value_moves_to_another_slot_without_a_copy_in_memory() {
 }
 
 #[test]
+fn the_writes_of_a_script_wait_outside_of_a_full_memory() {
+    let directory = DataDirectory::new();
+    let (server, replica) = (Server::start_on(&directory, &[]), Server::start());
+    let (mut client, mut of_replica) = (server.client(), replica.client());
+    check(&mut of_replica, &format!("REPLICAOF 127.0.0.1 {} => +OK", server.port()));
+    wait_until("the sync", || of_replica.info("replication", "master_link_status") == "up");
+    // The script returns the memory while its effects wait.
+    let script = "for n = 1, 800 do redis.call('SET', n, ARGV[1]:rep(30000)) end \
+                  return tonumber(redis.call('INFO', 'memory'):match('used_memory:(%d+)'))";
+    client.command(&["EVAL", script, "0", "a"]);
+    client.wait_for("WAIT 1 100", &Reply::Integer(1));
+    let before = used_bytes(&mut client);
+    check(&mut client, &format!("CONFIG SET maxmemory {} => +OK", before + MB));
+    check(&mut of_replica, "CONFIG SET maxmemory 20mb => +OK");
+    let Reply::Integer(during) = client.command(&["EVAL", script, "0", "b"]) else { panic!("the script has failed") };
+    assert!((during as u64) < before + 8 * MB, "{during} after {before}");
+    client.wait_for("WAIT 1 100", &Reply::Integer(1));
+    let digest = client.run("DEBUG DIGEST");
+    assert_eq!(of_replica.run("DEBUG DIGEST"), digest);
+    assert_eq!(server.kill_and_restart(&directory, &[]).client().run("DEBUG DIGEST"), digest);
+}
+
+#[test]
 fn a_waiting_reply_needs_its_memory_once() {
     // With the log, the peak would include the mapped journal.
     let server = Server::start_with(&["--appendonly", "no"]);

@@ -182,10 +182,14 @@ impl ReplicationStream {
 
     /// Stores a request of the primary before it runs on `lane`. `database` is selected after it. The caller must then
     /// call [`ReplicationStream::relay`] with the same bytes, or [`ReplicationStream::unstage`].
-    pub fn stage(&self, lane: usize, bytes: &[u8], database: DbIndex) {
+    pub fn stage<'b>(&self, lane: usize, pieces: impl IntoIterator<Item = &'b [u8]>, database: DbIndex) {
         self.unstage();
         let mut state = self.state.lock();
-        state.with_writer(|writer| writer.write(bytes).map(|()| writer.open(lane, database, WriteOrigin::Primary)));
+        state.with_writer(|writer| {
+            pieces.into_iter().try_for_each(|piece| writer.write(piece))?;
+            writer.open(lane, database, WriteOrigin::Primary);
+            Ok(())
+        });
         state.staged_lane = Some(lane);
         self.has_staged.store(true, Ordering::Relaxed);
     }
@@ -210,20 +214,22 @@ impl ReplicationStream {
 
     /// Appends bytes of the primary. They must end with a complete command or transaction. `database` is selected after
     /// them.
-    pub fn relay(&self, bytes: &[u8], database: DbIndex) {
+    pub fn relay<'b>(&self, pieces: impl IntoIterator<Item = &'b [u8]> + Clone, database: DbIndex) {
         let mut state = self.state.lock();
         debug_assert_ne!(state.source, ReplicationSource::Effects, "the stream has one source");
-        for (number, step) in bytes.chunks(STEP_BYTES).enumerate() {
-            if number > 0 {
+        let start = state.end;
+        for step in pieces.clone().into_iter().flat_map(|piece| piece.chunks(STEP_BYTES)) {
+            if state.end - start >= STEP_BYTES as u64 {
                 state.free_blocks_before_commit();
             }
             state.write_to_memory(step);
         }
         state.database = database;
+        let length = state.end - start;
         state.with_writer(|writer| {
-            if writer.uncommitted_bytes() != bytes.len() as u64 {
+            if writer.uncommitted_bytes() != length {
                 writer.roll_back()?;
-                writer.write(bytes)?;
+                pieces.into_iter().try_for_each(|piece| writer.write(piece))?;
             }
             writer.commit(database);
             Ok(())

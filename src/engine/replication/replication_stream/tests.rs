@@ -114,7 +114,7 @@ fn a_block_belongs_to_cursors_only_if_the_backlog_does_not_need_it() {
     let cursor = stream.start_with_cursor(1000);
     let blocks =
         || stream.backlog_info().map(|info| [info.bytes, info.cursor_bytes].map(|bytes| bytes as usize / BLOCK_BYTES));
-    stream.relay(&vec![b'\n'; 3 * BLOCK_BYTES + 10], 0);
+    stream.relay([&vec![b'\n'; 3 * BLOCK_BYTES + 10][..]], 0);
     assert_eq!(blocks(), Some([4, 2]));
     read_all(&cursor);
     assert_eq!(blocks(), Some([2, 0]));
@@ -127,11 +127,11 @@ fn the_memory_for_maxmemory_does_not_grow_with_the_lag_of_a_cursor() {
     let (cursor, before) = (stream.start_with_cursor(1000), memory::thread_bytes());
     let allowed_bytes = 1000 + COUNTED_LIST_BYTES as i64;
     for _ in 0..300 {
-        stream.relay(&block, 0);
+        stream.relay([&block[..]], 0);
         assert!(memory::thread_bytes() - before - stream.bytes_over_backlog() as i64 <= allowed_bytes);
     }
     drop(cursor);
-    stream.relay(&block, 0);
+    stream.relay([&block[..]], 0);
     assert!(memory::thread_bytes() - before <= allowed_bytes, "the lists shrink again");
 }
 
@@ -143,7 +143,7 @@ fn a_primary_s_bytes_are_relayed_as_they_are() {
     stream.append_control(&[b"PING"]);
     let cursor = stream.start_with_cursor(1000);
     assert_eq!((cursor.offset(), stream.end()), (Some(500), 500));
-    stream.relay(b"*1\r\n$4\r\nPING\r\n", 0);
+    stream.relay([&b"*1\r\n$4\r\nPING\r\n"[..]], 0);
     assert_eq!(read_all(&cursor), b"*1\r\n$4\r\nPING\r\n");
     let extent = stream.backlog_info().unwrap();
     assert_eq!((extent.start, extent.end), (500, 514));
@@ -165,9 +165,32 @@ fn a_full_disk_costs_the_position_only_if_the_ring_has_blocks() {
     stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), 1000);
     store(&stream, &disk, 2);
     for (length, is_stored) in [(100, true), (BLOCK_BYTES, false)] {
-        stream.relay(&vec![b'\n'; length], 0);
+        stream.relay([&vec![b'\n'; length][..]], 0);
         stream.free_ring_for_log();
         assert_eq!(stream.is_stored(), is_stored, "{length}");
+    }
+}
+
+#[test]
+fn a_cursor_reads_a_write_above_its_limit_from_the_disk() {
+    let value: Vec<u8> = (0..5 * STEP_BYTES + 77).map(|at| b'a' + (at % 23) as u8).collect();
+    let mut request = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n".to_vec();
+    crate::resp::write_command(&mut request, &[&b"SET"[..], b"k", &value]);
+    for is_replica in [false, true] {
+        let (stream, disk) = (Arc::new(ReplicationStream::new(LANES)), SimulatedDisk::new(0, 1 << 30));
+        if is_replica {
+            stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), 1000);
+        }
+        let cursor = stream.start_with_cursor(1000);
+        let file = store(&stream, &disk, 200);
+        stream.limit_lag(BLOCK_BYTES as u64);
+        if is_replica {
+            stream.relay(request.chunks(3 * STEP_BYTES), 0);
+        } else {
+            drop(open(&stream, StreamLane { index: 0, file: Some(&file) }, 0, &[b"SET", b"k", &value]));
+        }
+        assert!(stream.backlog_info().unwrap().bytes <= 3 * BLOCK_BYTES as u64);
+        assert!(read_all(&cursor) == request);
     }
 }
 

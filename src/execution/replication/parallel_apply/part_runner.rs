@@ -70,7 +70,7 @@ impl PartRunner {
         self.worker.refresh();
         self.worker.replace_effect_sink(run.is_logged.then(|| self.collector.clone() as Arc<dyn EffectSink>));
         let mut session = Session::trusted(self.handle.clone());
-        session.relay_buffer = Some(Vec::new());
+        session.relay_buffer = Some(Box::default());
         let (mut arguments, mut ends) = (Vec::new(), Vec::with_capacity(BATCH_REQUESTS_MAX));
         for planned in part.chunks(BATCH_REQUESTS_MAX) {
             arguments.clear();

@@ -27,7 +27,7 @@ impl Replica {
         engine.become_replica_of(PrimaryAddress { host: "primary".into(), port: 1 });
         assert!(engine.attach_link(engine.replication.role.link_target().generation, &handle));
         let mut link = Session::trusted(handle);
-        (link.relay_buffer, link.reply_mode) = (Some(Vec::new()), ReplyMode::Off);
+        (link.relay_buffer, link.reply_mode) = (Some(Box::default()), ReplyMode::Off);
         Replica { server, link, applier: ParallelApplier::new(3) }
     }
 

@@ -133,7 +133,7 @@ impl Replica {
         assert!(engine.begin_relay(replica.generation(), &point("a", &[]).id, 0, Exactness::Exact));
         for commands in [SHARED, DISCARDED] {
             for_each_command(commands, |arguments| runner.run(0, arguments).unwrap());
-            engine.feeds.replication_stream.relay(&encode(commands), 0);
+            engine.feeds.replication_stream.relay([&encode(commands)[..]], 0);
         }
         let checkpoint = |log: &LogStore| log.checkpoint(false, u64::MAX, &mut NoPacer).map(drop);
         replica.log.as_ref().map_or(Ok(()), checkpoint).unwrap();
