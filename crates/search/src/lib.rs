@@ -46,6 +46,7 @@ pub use row::Row;
 pub use search::{
     Hit, Hits, Match, Matches, Order, Original, Scorer, SearchOptions, SortValue, VectorReader, Warnings,
 };
+pub use segment::Sizes;
 pub use shape::Coordinates;
 pub use suggestions::{Completion, Suggestion, Suggestions};
 pub use text::{Language, TextSettings};

@@ -8,6 +8,7 @@ mod invert;
 mod merge;
 mod packed;
 mod postings;
+mod sizes;
 mod terms;
 mod words;
 
@@ -20,6 +21,7 @@ pub use self::columns::{Numbers, Texts};
 use self::packed::{Integers, Strings, StringsBuilder, partition_point};
 pub use self::packed::{take_varint, write_varint};
 pub use self::postings::{PostingRef, Postings, gallop};
+pub use self::sizes::Sizes;
 pub use self::terms::Terms;
 use crate::budget::{Charge, Held, WorkBudget};
 use crate::definition::{Definition, FieldSet};

@@ -27,9 +27,27 @@ pub struct Terms {
     heads: Box<[u64]>,
     starts: Integers,
     postings: Box<[u8]>,
+    counts: Counts,
+}
+
+/// The sums for all terms of a dictionary.
+#[derive(Clone, Copy, Default)]
+pub struct Counts {
+    pub postings: usize,
+    pub positions: usize,
+    pub position_bytes: usize,
 }
 
 impl Terms {
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// Returns the memory of the postings with their positions.
+    pub fn posting_bytes(&self) -> usize {
+        self.postings.len()
+    }
+
     pub fn len(&self) -> usize {
         self.terms.len()
     }
@@ -106,6 +124,7 @@ pub struct TermsWriter {
     terms: StringsBuilder,
     starts: Vec<u32>,
     postings: Vec<u8>,
+    counts: Counts,
 }
 
 impl TermsWriter {
@@ -116,6 +135,7 @@ impl TermsWriter {
             terms: StringsBuilder::with_capacity(sum(Terms::len), sum(|source| source.terms.memory_bytes())),
             starts: Vec::with_capacity(sum(Terms::len)),
             postings: Vec::with_capacity(sum(|source| source.postings.len()) / 4 * 5),
+            counts: Counts::default(),
         }
     }
 
@@ -125,6 +145,12 @@ impl TermsWriter {
             self.terms.push(term);
             self.starts.push(self.postings.len().try_into().expect("segments are far smaller"));
             write_list(&mut self.postings, postings);
+            self.counts.postings += postings.len();
+            for Posting { encoded_positions: bytes, .. } in postings {
+                // Only the last byte of a varint lacks the highest bit.
+                self.counts.positions += bytes.iter().filter(|byte| **byte < 0x80).count();
+                self.counts.position_bytes += bytes.len();
+            }
         }
     }
 
@@ -134,7 +160,13 @@ impl TermsWriter {
         }
         self.postings.extend([0; PADDING_BYTES]);
         let heads = (0..self.terms.len()).step_by(TERMS_PER_HEAD).map(|index| head(self.terms.get(index))).collect();
-        Terms { terms: self.terms.finish(), heads, starts: Integers::new(&self.starts), postings: self.postings.into() }
+        Terms {
+            terms: self.terms.finish(),
+            heads,
+            starts: Integers::new(&self.starts),
+            postings: self.postings.into(),
+            counts: self.counts,
+        }
     }
 }
 
