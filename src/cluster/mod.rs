@@ -25,6 +25,7 @@ mod gossip;
 mod handshake;
 mod health;
 mod heartbeat;
+mod identity;
 mod in_sync_primary;
 pub mod in_sync_set;
 pub mod in_sync_votes;

@@ -1,8 +1,12 @@
 //! Changes the catalog for a command. The command must hold all slots, and must itself tell the replicas.
 
+use std::sync::Arc;
+
 use cairn_search::{Definitions, Dictionary, Item, ItemName};
 
 use crate::base::{clock, random};
+use crate::cluster::NodeId;
+use crate::cluster::coverage::Layout;
 use crate::engine::catalog::{CatalogError, CatalogStore};
 use crate::execution::{CommandResult, Cx};
 use crate::log::journal_health::JournalError;
@@ -81,19 +85,27 @@ pub(super) fn merge_indexes(cx: &mut Cx<'_>, definitions: &Definitions) -> Comma
     Ok(())
 }
 
-/// Removes all indexes and dictionaries, before a flush.
-/// In a cluster, a primary with slots also removes them on the other shards.
-pub(super) fn remove_all_indexes(cx: &mut Cx<'_>) -> CommandResult {
+/// Returns the name whose version is the time of the last flush on a primary. It never has an item, so it needs no
+/// format of its own: it is stored and sent like the name of a removed dictionary.
+pub(super) fn flush_mark(primary: NodeId) -> ItemName {
+    ItemName::Dictionary([&b"\0flush "[..], primary.as_bytes()].concat())
+}
+
+/// Removes all indexes and dictionaries, before a flush. If other shards share them, only stores the [`flush_mark`] of
+/// this primary, and returns true. Then `Cx::remove_flushed_indexes` must follow.
+pub(super) fn flush_indexes(cx: &mut Cx<'_>) -> Result<bool, ReplyError> {
     let catalog = cx.engine().catalog.current();
-    let (removals, layout) = (catalog.indexes.removals(), cx.engine().layout());
+    let removals = catalog.indexes.removals();
     if removals.is_empty() {
-        Ok(())
-    } else if layout.is_some_and(|layout| layout.shards.contains_key(&layout.myself)) && !cx.session.has_final_writes()
-    {
-        merge_indexes(cx, &catalog.indexes.with_new_versions(removals, clock::unix_ms(), random::below(u64::MAX)))
-    } else {
-        change_indexes(cx, |indexes| indexes.apply(removals))
+        return Ok(false);
     }
+    let is_shard = |layout: &Arc<Layout>| layout.shards.contains_key(&layout.myself) && !cx.session.has_final_writes();
+    let Some(layout) = cx.engine().layout().filter(is_shard) else {
+        return change_indexes(cx, |indexes| indexes.apply(removals)).map(|()| false);
+    };
+    let changes = if layout.is_alone() { removals } else { vec![(flush_mark(layout.myself), None)] };
+    merge_indexes(cx, &catalog.indexes.with_new_versions(changes, clock::unix_ms(), random::below(u64::MAX)))?;
+    Ok(!layout.is_alone())
 }
 
 /// Sends the commands that create all indexes and dictionaries.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
-use super::catalog::{include_catalog, remove_all_indexes, send_indexes_to_replicas};
+use super::catalog::{flush_indexes, include_catalog, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::commands::series::links::Links;
@@ -323,11 +323,12 @@ fn reserve_for_flush(
     Ok(())
 }
 
+/// Returns the removed databases, and the result of [`flush_indexes`].
 fn flush_databases(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
     databases: std::ops::Range<DbIndex>,
-) -> Result<Vec<Db>, ReplyError> {
+) -> Result<(Vec<Db>, bool), ReplyError> {
     let prepared = cx.engine().administer_cluster(ClusterState::prepare_flush).unwrap_or(Ok(()));
     prepared.map_err(|reason| ReplyError::Text(format!("ERR {reason}").into()))?;
     reserve_for_flush(cx, SlotId::all(), databases.clone())?;
@@ -336,18 +337,28 @@ fn flush_databases(
     let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
     if !keeps_indexes {
         include_catalog(cx);
-        remove_all_indexes(cx)?;
     }
+    let shares_indexes = !keeps_indexes && flush_indexes(cx)?;
     let flushed = cx.keyspace.flush(SlotId::all(), databases);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
     send_indexes_to_replicas(cx);
-    Ok(flushed)
+    Ok((flushed, shares_indexes))
+}
+
+fn end_flush(cx: &mut Cx<'_>, args: &[&[u8]], shares_indexes: bool) -> CommandResult {
+    if shares_indexes {
+        cx.remove_flushed_indexes(args);
+    }
+    if cx.session.blocked_on.is_none() {
+        cx.reply.ok();
+    }
+    Ok(())
 }
 
 /// Removes all data of a replica that leaves its cluster.
 pub fn discard_data_set(cx: &mut Cx<'_>) -> CommandResult {
     let databases = cx.keyspace.shared_keyspace().database_count();
-    let flushed = flush_databases(cx, &[b"FLUSHALL"], 0..databases)?;
+    let (flushed, _) = flush_databases(cx, &[b"FLUSHALL"], 0..databases)?;
     LAZYFREE_QUEUE.push(Box::new(flushed));
     Ok(())
 }
@@ -356,19 +367,16 @@ pub fn discard_data_set(cx: &mut Cx<'_>) -> CommandResult {
 pub fn flushdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let is_lazy = is_lazy_flush(cx, args)?;
     let db = cx.keyspace.db;
-    let flushed = flush_databases(cx, args, db..db + 1)?;
+    let (flushed, shares_indexes) = flush_databases(cx, args, db..db + 1)?;
     free_databases(cx, flushed, is_lazy);
-    if cx.session.blocked_on.is_none() {
-        cx.reply.ok();
-    }
-    Ok(())
+    end_flush(cx, args, shares_indexes)
 }
 
 /// FLUSHALL [ASYNC | SYNC]
 pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let is_lazy = is_lazy_flush(cx, args)?;
     let databases = cx.keyspace.shared_keyspace().database_count();
-    let flushed = flush_databases(cx, args, 0..databases)?;
+    let (flushed, shares_indexes) = flush_databases(cx, args, 0..databases)?;
     free_databases(cx, flushed, is_lazy);
     // Without a log, a restart would load the removed keys from the last snapshot. So a new snapshot is saved.
     if cx.worker.effect_sink().is_none() && !cx.config().save.is_empty() && !cx.session.is_loading_file {
@@ -377,10 +385,7 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.session.blocked_on = Some(BlockedOn::Job(outcome));
         }
     }
-    if cx.session.blocked_on.is_none() {
-        cx.reply.ok();
-    }
-    Ok(())
+    end_flush(cx, args, shares_indexes)
 }
 
 /// SWAPDB index1 index2

@@ -9,7 +9,7 @@ use crate::base::budget::{ReplyClaim, ReplyRoom};
 use crate::base::time_slice::{self, TimeSlice};
 use crate::base::{clock, memory};
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
-use crate::engine::pool::{Pool, PoolCall, PoolOutcome};
+use crate::engine::pool::{PoolCall, PoolOutcome, Queue};
 use crate::resp::{ReplyError, ReplyWriter};
 
 const PANICKED: ReplyError = ReplyError::new("ERR the command has failed with an internal error. See the server log");
@@ -38,14 +38,14 @@ impl Cx<'_> {
 
     /// Like [`Cx::reply_from`], for a long calculation. `write` must call its last argument regularly, and stop if it
     /// returns true. The memory of `write` causes no evictions.
-    pub fn reply_from_query(
+    pub fn reply_from_query<'p>(
         &mut self,
-        pool: &Pool,
+        queue: impl Into<Queue<'p>>,
         args: &[&[u8]],
         write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]], &dyn Fn() -> bool) -> CommandResult + Send + 'static,
     ) {
         let client = self.session.handle.clone();
-        self.reply_from(pool, None, args, move |reply, args| {
+        self.reply_from(queue, None, args, move |reply, args| {
             // The query yields regularly, so that workers get the core. Short time slices keep its share of CPU time.
             let (_, time_slice) = (time_slice::use_short_slices(), RefCell::new(TimeSlice::start()));
             let is_cancelled = &|| {
@@ -57,9 +57,9 @@ impl Cx<'_> {
     }
 
     /// Like [`Cx::reply_from_pool`], with another pool. Without `room`, `write` must limit its memory itself.
-    pub fn reply_from(
+    pub fn reply_from<'p>(
         &mut self,
-        pool: &Pool,
+        queue: impl Into<Queue<'p>>,
         room: Option<ReplyRoom>,
         args: &[&[u8]],
         write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]]) -> CommandResult + Send + 'static,
@@ -74,7 +74,8 @@ impl Cx<'_> {
         let (weak_call, client, protocol) = (Arc::downgrade(&call), self.session.handle.clone(), self.reply.protocol);
         self.session.blocked_on = Some(BlockedOn::Pool(call));
         let budget = self.engine().memory.budget.clone();
-        pool.run(move || {
+        let Queue { pool, latest_start_ms } = queue.into();
+        pool.run_by(latest_start_ms, move || {
             // If the connection has ended, nobody needs the reply.
             let Some(call) = weak_call.upgrade() else { return };
             let (started, mut bytes, mut claim) = (clock::raw_ticks(), Vec::new(), ReplyClaim::default());

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::atomic_moves::{begin_move, wait_for_end};
 use crate::support::{
-    Client, Node, Protocol, Reply, SILENT_TIMEOUT, Server, SetOnDrop, check, run_on_owner, start_cluster,
-    start_cluster_with, wait_until, wait_within,
+    Client, DataDirectory, Node, Program, Protocol, Reply, SILENT_TIMEOUT, Server, SetOnDrop, check, run_on_owner,
+    start_cluster, start_cluster_with, wait_until, wait_within,
 };
 use crate::tool::{Directory, cairn};
 
@@ -83,16 +83,186 @@ fn any_node_has_the_replies_of_a_single_server() {
     let directory = Directory::new();
     cairn(&["backup", &directory.text("backup"), "--server", &nodes[0].address()]).expect(0, "61 keys");
     check(&mut nodes[2].server.client(), "FT.DROPINDEX a DD => +OK\nDBSIZE => :0\nFT._LIST => [+one]");
-    check(&mut nodes[1].server.client(), "DBSIZE => :0\nFLUSHALL");
-    nodes.iter().for_each(|node| wait_for_indexes(node, &[]));
+    check(&mut nodes[1].server.client(), "DBSIZE => :0");
     cairn(&["restore", &directory.text("backup"), "--server", &nodes[0].address(), "--replace"]).expect(0, "61 keys");
     check(
         &mut nodes[1].server.client(),
         "FT.SEARCH a * LIMIT 0 0 => [:60]\nFT.SEARCH a dozen LIMIT 0 0 => [:1]\nFT.DICTDEL extra item01x => :1",
     );
-    // The replica gets the flush and the removal of the indexes in one transaction.
-    check(&mut nodes[0].server.client(), "FLUSHALL\nSET {bar}1 later\nWAIT 1 0 => :1");
-    check(&mut nodes[3].server.client(), "DBSIZE => :1\nFT._LIST => []");
+}
+
+#[test]
+fn an_index_goes_only_with_the_flush_of_all_shards() {
+    let mut nodes = start_cluster("cccc", 3);
+    let flush = |node: &Node| check(&mut node.server.client(), "FLUSHALL => +OK");
+    let assert_count = |node: &Node, count: i64| {
+        check(&mut node.server.client(), &format!("READONLY\nFT.SEARCH i * LIMIT 0 0 => [:{count}]"));
+    };
+    check(&mut nodes[1].server.client(), &format!("{CREATE}\n{WORDS}"));
+    // The other shards are empty, but not flushed.
+    flush(&nodes[1]);
+    fill(&nodes, 30);
+    let left = 30 - nodes[0].run("DBSIZE").integer();
+    check(&mut nodes[0].server.client(), "FLUSHDB => +OK\nHSET d:{bar} n 1\nWAIT 1 0 => :1");
+    nodes.iter().for_each(|node| assert_count(node, left + 1));
+
+    // Now each shard has had a flush, but two have documents again.
+    let left = left - nodes[2].run("DBSIZE").integer();
+    flush(&nodes[2]);
+    nodes.iter().for_each(|node| assert_count(node, left + 1));
+    check(&mut nodes[2].server.client(), r#"FT.DICTDUMP extra => ["item01x"]"#);
+
+    nodes[2].server.kill();
+    nodes[2].restart();
+    wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
+    nodes[0].server.client().wait_for("FT.SEARCH i * LIMIT 0 0", &Reply::Array(vec![Reply::Integer(left + 1)]));
+    nodes[..2].iter().for_each(flush);
+    check(&mut nodes[2].server.client(), "FT._LIST => []\nFT.DICTDUMP extra => []");
+    wait_for_indexes(&nodes[3], &[]);
+
+    for _ in 0..3 {
+        check(&mut nodes[2].server.client(), CREATE);
+        fill(&nodes, 30);
+        let mut clients: Vec<Client> = nodes[..3].iter().map(|node| node.server.client()).collect();
+        clients.iter_mut().for_each(|client| client.send_line("FLUSHALL"));
+        clients.iter_mut().for_each(|client| assert_eq!(client.reply(), Reply::ok()));
+    }
+    // The earlier flushes do not count for a new index.
+    check(&mut nodes[2].server.client(), CREATE);
+    nodes[..2].iter().for_each(flush);
+    assert_count(&nodes[0], 0);
+    check(&mut nodes[2].server.client(), "MULTI\nFLUSHALL\nEXEC => [+OK]");
+    nodes.iter().for_each(|node| wait_for_indexes(node, &[]));
+}
+
+#[test]
+fn a_flush_of_the_only_shard_removes_the_indexes() {
+    let nodes = start_cluster("cc", 1);
+    check(
+        &mut nodes[0].server.client(),
+        &format!("{CREATE}\nHSET d:1 n 1\nMULTI\nFLUSHALL\nFT._LIST\nEXEC => [+OK []]"),
+    );
+    check(&mut nodes[0].server.client(), "SET later 1\nWAIT 1 0 => :1");
+    check(&mut nodes[1].server.client(), "DBSIZE => :1\nFT._LIST => []");
+}
+
+#[test]
+fn queries_that_wait_for_a_frozen_shard_delay_no_other_query() {
+    // The frozen node must not count as failed during the test.
+    let nodes = start_cluster_with("ccc", 3, &["--cluster-node-timeout", "600000"]);
+    let mut client = nodes[0].server.client();
+    // The second shard owns the slot of {c}, and the first that of {bar}.
+    check(&mut client, &format!("{CREATE}\nFT.CREATE near PREFIX 1 {{c}} SCHEMA n NUMERIC => +OK"));
+    check(&mut nodes[1].server.client(), "HSET {c}1 n 1\nHSET d:{c} n 1");
+    check(&mut client, "HSET d:{bar}1 n 1\nHSET d:{bar}2 n 2");
+    let cursor = client.run("FT.AGGREGATE i * SORTBY 1 @n WITHCURSOR COUNT 2").items()[1].integer();
+    nodes[2].server.signal("STOP");
+    let mut waiting: Vec<Client> = (0..200).map(|_| nodes[0].server.client()).collect();
+    waiting.iter_mut().for_each(|client| client.send_line("FT.SEARCH i * LIMIT 0 0 TIMEOUT 0"));
+    wait_until("all queries wait", || client.info("clients", "blocked_clients") == "200");
+    let conversation = format!(
+        r#"
+        FT.SEARCH near * NOCONTENT TIMEOUT 0  => [:1 "{{c}}1"]
+        FT.CURSOR READ i {cursor}             => [[:0 ["n" "2"]] :0]
+        CONFIG SET search-timeout 20
+        "#
+    );
+    check(&mut client, &conversation);
+    for line in ["FT.SEARCH i * TIMEOUT 30", "FT.AGGREGATE i *", "FT.SEARCH unknown * TIMEOUT 30", "TS.MGET FILTER a=b"]
+    {
+        assert!(client.run(line).is_error(), "{line}");
+    }
+    check(&mut client, "CONFIG SET search-on-timeout return\nFT.SEARCH i * LIMIT 0 0 TIMEOUT 500 => [:3]");
+    assert!(!waiting.iter_mut().any(Client::has_received));
+    nodes[2].server.signal("CONT");
+    waiting.iter_mut().for_each(|client| assert_eq!(client.reply(), Reply::Array(vec![Reply::Integer(3)])));
+}
+
+#[test]
+fn a_hybrid_query_has_a_cursor_for_each_list() {
+    let (nodes, single) = (start_cluster("cc", 2), Server::start());
+    let create = "FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2 => +OK";
+    [&single, &nodes[0].server].iter().for_each(|server| check(&mut server.client(), create));
+    for letter in 'a'..='o' {
+        let line = format!("HSET {letter} t {} v {letter}", if letter > 'c' { "red" } else { "blue" });
+        assert_eq!(run_on_owner(&nodes, &line), Some(single.client().run(&line)));
+    }
+    for (server, protocol) in
+        [(&single, Protocol::Resp2), (&single, Protocol::Resp3), (&nodes[1].server, Protocol::Resp2)]
+    {
+        let mut client = server.client();
+        client.hello(protocol);
+        let mut keys = |text: &str, steps: &str| {
+            let reply = client.run(&format!(
+                "FT.HYBRID i SEARCH {text} VSIM @v $v KNN 2 K 3 {steps} PARAMS 2 v a WITHCURSOR COUNT 5"
+            ));
+            assert!(reply.field("warnings").items().is_empty());
+            ["SEARCH", "VSIM"].map(|list| {
+                let (mut id, mut pages) = (reply.field(list).integer(), Vec::new());
+                while id != 0 {
+                    let read = client.run(&format!("FT.CURSOR READ i {id}"));
+                    let rows: Vec<&Reply> = match protocol {
+                        Protocol::Resp2 => read.items()[0].items()[1..].iter().collect(),
+                        Protocol::Resp3 => read.items()[0]
+                            .field("results")
+                            .items()
+                            .iter()
+                            .map(|row| row.field("extra_attributes"))
+                            .collect(),
+                    };
+                    pages.push(rows.iter().map(|row| row.field("__key").text()).collect::<String>());
+                    id = read.items()[1].integer();
+                }
+                pages
+            })
+        };
+        let [text, vector] = keys("red", "");
+        assert_eq!((text.iter().map(String::len).collect(), vector), (vec![5, 5, 2], vec!["abc".to_owned()]));
+        assert_eq!(keys("red", "SORTBY 2 @__key DESC"), [vec!["onmlk", "jihgf", "ed"], vec!["cba"]]);
+        assert_eq!(keys("red", "SORTBY 2 @__key ASC LIMIT 1 2"), [["ef"], ["bc"]]);
+        assert_eq!(keys("green", "LOAD 2 @__key @t"), [[""], ["abc"]]);
+    }
+    // If only one cursor is allowed, none stays.
+    let conversation = r#"
+        CONFIG SET search-index-cursor-limit 1
+        FT.HYBRID i SEARCH red VSIM @v $v PARAMS 2 v a WITHCURSOR => contains "at most 1 cursors"
+    "#;
+    check(&mut single.client(), conversation);
+    assert!(single.client().run("FT.AGGREGATE i * WITHCURSOR COUNT 1").items()[1].integer() > 0);
+}
+
+fn logged_in(node: &Node) -> Client {
+    let mut client = node.server.client();
+    check(&mut client, "AUTH secret => +OK");
+    client
+}
+
+#[test]
+fn nodes_with_only_requirepass_log_in_to_each_other() {
+    let mut nodes = start_cluster("ccc", 2);
+    let (target, port) = (nodes[1].id(), nodes[0].server.port());
+    // A node without a password gets none.
+    check(&mut nodes[0].server.client(), &format!("CONFIG SET requirepass secret\n{CREATE}"));
+    assert!(!nodes[1].run("INFO commandstats").text().contains("cmdstat_auth"));
+    nodes[1..].iter().for_each(|node| check(&mut node.server.client(), "CONFIG SET requirepass secret"));
+    nodes.iter().for_each(|node| check(&mut logged_in(node), "CLIENT KILL TYPE normal\nCLIENT KILL TYPE replica"));
+    let conversation = "HSET d:{bar} n 1\nWAIT 1 0 => :1\nFT.SEARCH i * LIMIT 0 0 => [:1]\nTS.QUERYINDEX a=b => []";
+    check(&mut logged_in(&nodes[0]), &format!("{conversation}\nFT.DICTADD d word => :1"));
+    check(&mut logged_in(&nodes[0]), &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 5061 5061 NODE {target} => +OK"));
+    logged_in(&nodes[1]).wait_for("EXISTS d:{bar}", &Reply::Integer(1));
+
+    // Another server gets the address of the first primary. Its replica and the other shard try to reach it.
+    nodes[0].server.kill();
+    let directory = DataDirectory::new();
+    std::fs::write(directory.path("empty.conf"), "").unwrap();
+    let stranger = Server::start_at(port, Program::Cairn, &directory, &directory.path("empty.conf"), &[]);
+    let mut observer = stranger.client();
+    check(&mut observer, "CONFIG SET requirepass other");
+    assert!(logged_in(&nodes[1]).run("FT.SEARCH i * TIMEOUT 1500").is_error());
+    wait_until("the stranger has asked for a password", || {
+        observer.run("INFO errorstats").text().contains("errorstat_NOAUTH")
+    });
+    assert!(!observer.run("INFO commandstats").text().contains("cmdstat_auth"));
 }
 
 #[test]

@@ -154,7 +154,7 @@ fn a_cluster_returns_to_its_earlier_indexes_although_a_node_was_down() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn a_single_restored_node_changes_only_the_indexes_that_its_flush_has_removed() {
+fn a_single_restored_node_changes_no_indexes() {
     let mut nodes = start_cluster_with("ccc", 3, &["--log-retention", "3600"]);
     check(&mut nodes[0].server.client(), "FT.CREATE dropped SCHEMA a TAG\nFT.CREATE flushed SCHEMA a TAG");
     let earlier = moment();

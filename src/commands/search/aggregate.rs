@@ -1,7 +1,8 @@
 //! The options and the replies of FT.AGGREGATE and FT.HYBRID.
 
 use cairn_search::{
-    Aggregation, Hit, Hybrid, NamedDefinition, Pipeline, PipelineOptions, Scalar, Scorer, Source, Step, Table,
+    Aggregation, Definition, Fusion, Hit, Hybrid, NamedDefinition, Pipeline, PipelineOptions, Scalar, Scorer, Source,
+    Step, Table,
 };
 
 use super::call::{Call, Runner};
@@ -12,6 +13,7 @@ use super::hybrid;
 use super::matches::Stop;
 use super::scan::{Extent, Scan, WORKER_BYTES_MAX};
 use super::selection::{Arguments, Selection, Settings};
+use super::task::Answer;
 use crate::base::clock::{self, RawTicks};
 use crate::base::random;
 use crate::commands::REPLY_BYTES_MAX;
@@ -27,6 +29,9 @@ type MemoryCheck<'c> = &'c dyn Fn() -> Result<(), Stop>;
 pub(super) struct AggregateRequest<'a> {
     pub selection: Selection<'a>,
     pipeline: Pipeline,
+    /// For FT.HYBRID with WITHCURSOR, the pipeline of the vector hits. `pipeline` is then that of the text hits.
+    /// Both have the same first stage.
+    vector_pipeline: Option<Box<Pipeline>>,
     adds_scores: bool,
     form: Form<'a>,
 }
@@ -42,6 +47,8 @@ enum Form<'a> {
     Hybrid {
         started: RawTicks,
     },
+    /// The ids of two cursors, for the hits of the text and for those of the vector.
+    HybridCursors(CursorOptions),
 }
 
 impl<'a> AggregateRequest<'a> {
@@ -103,10 +110,12 @@ impl<'a> AggregateRequest<'a> {
         NamedDefinition { definition, .. }: &NamedDefinition,
     ) -> Result<Self, ReplyError> {
         let mut form = if hybrid.is_some() { Form::Hybrid { started: clock::raw_ticks() } } else { Form::Rows };
-        let (mut steps, mut adds_scores) = (Vec::new(), false);
+        let (mut steps, mut step_words, mut adds_scores) = (Vec::new(), Vec::new(), false);
         loop {
+            let words = arguments.rest;
             if let Some(step) = Step::parse(&mut arguments.rest)? {
                 steps.push(step);
+                step_words.extend(hybrid.map(|_| &words[..words.len() - arguments.rest.len()]));
                 continue;
             } else if !arguments.next_option() {
                 break;
@@ -116,13 +125,16 @@ impl<'a> AggregateRequest<'a> {
                 ("WITHCURSOR", None) => {
                     form = Form::Cursor(CursorOptions::parse(&mut arguments, settings.cursor_idle_ms_max)?, args)
                 }
+                ("WITHCURSOR", Some(_)) => {
+                    form = Form::HybridCursors(CursorOptions::parse(&mut arguments, settings.cursor_idle_ms_max)?)
+                }
                 ("NOSORT", Some(_)) => {}
                 _ => selection.parse_option(&mut arguments)?,
             }
         }
         let has_vectors = definition.fields.iter().any(|field| field.vector_options().is_some());
         let query = (has_vectors && hybrid.is_none()).then(|| selection.query(definition)).transpose()?;
-        let has_cursor = matches!(form, Form::Cursor(..));
+        let has_cursor = matches!(form, Form::Cursor(..) | Form::HybridCursors(_));
         let options = PipelineOptions {
             adds_scores,
             shows_arrays: selection.returns_arrays(),
@@ -131,12 +143,18 @@ impl<'a> AggregateRequest<'a> {
             rows_max: settings.rows_max.filter(|_| hybrid.is_none()),
             has_cursor,
         };
-        let pipeline = Pipeline::new(steps, definition, options)?;
+        let (pipeline, vector_pipeline) = match hybrid.filter(|_| has_cursor) {
+            Some(hybrid) => {
+                let of_list = |list| pipeline_of_list(hybrid, list, &step_words, definition, options);
+                (of_list(0)?, Some(Box::new(of_list(1)?)))
+            }
+            None => (Pipeline::new(steps, definition, options)?, None),
+        };
         // A client expects all rows from a cursor.
         selection.allows_part = settings.allows_part && !has_cursor;
         selection.lists_terms = pipeline.needs_terms();
         selection.reads_values = !pipeline.sources().is_empty();
-        Ok(AggregateRequest { selection, pipeline, adds_scores, form })
+        Ok(AggregateRequest { selection, pipeline, vector_pipeline, adds_scores, form })
     }
 
     /// Runs the first stage on the matches of a scan.
@@ -182,6 +200,39 @@ impl<'a> AggregateRequest<'a> {
         Ok(aggregation)
     }
 
+    /// Runs the stages after the first one.
+    pub fn finish(&self, first: Aggregation<'_>, must_stop: &dyn Fn() -> bool) -> Result<Answer, Stop> {
+        let Some(vector_pipeline) = &self.vector_pipeline else { return Ok(Answer::Table(first.finish(must_stop)?)) };
+        let rows = first.into_part();
+        let table = |pipeline| -> Result<Table, Stop> {
+            let mut aggregation = Aggregation::new(pipeline, random::below(u64::MAX));
+            aggregation.add_part(&rows)?;
+            Ok(aggregation.finish(must_stop)?)
+        };
+        Ok(Answer::Lists(Box::new([table(&self.pipeline)?, table(vector_pipeline)?])))
+    }
+
+    pub fn write_lists(
+        &self,
+        lists: [Table; 2],
+        call: &Call,
+        runner: &Runner<'_, '_>,
+        index: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), Stop> {
+        let Form::HybridCursors(options) = self.form else { unreachable!("only this form has two lists") };
+        let warnings = lists[0].warnings;
+        let ids = cursor::open_pair(lists, options, index, call, runner)?;
+        reply.map(3);
+        for (name, id) in ["SEARCH", "VSIM"].into_iter().zip(ids) {
+            reply.simple(name);
+            reply.unsigned(id);
+        }
+        reply.simple("warnings");
+        write_warnings(reply, warnings);
+        Ok(())
+    }
+
     pub fn write(
         &self,
         mut table: Table,
@@ -195,12 +246,36 @@ impl<'a> AggregateRequest<'a> {
             Form::Rows => write_rows(&mut table, usize::MAX, call, check_memory, reply),
             Form::Hybrid { started } => write_hybrid(table, started, call, check_memory, reply),
             Form::Cursor(options, args) => cursor::open(table, options, (index, args), call, runner, reply),
+            Form::HybridCursors(_) => unreachable!("this form has two lists"),
             Form::CursorRows => {
                 table.total = 0;
                 write_rows(&mut table, usize::MAX, call, check_memory, reply)
             }
         }
     }
+}
+
+/// Returns the pipeline for the hits of only the text (0) or the vector (1). Their own score is their combined score.
+fn pipeline_of_list(
+    hybrid: Hybrid<'_>,
+    list: usize,
+    step_words: &[&[&[u8]]],
+    definition: &Definition,
+    options: PipelineOptions<'_>,
+) -> Result<Pipeline, ReplyError> {
+    let mut counts = [0; 2];
+    counts[list] = hybrid.counts[list];
+    let hybrid = Hybrid { fusion: Fusion::Linear { weights: [1.0; 2] }, counts, ..hybrid };
+    // A cursor has all hits, unless a step limits them.
+    let is_limit = |words: &&[&[u8]]| match words {
+        [name, .., option, _] if name.eq_ignore_ascii_case(b"SORTBY") => option.eq_ignore_ascii_case(b"MAX"),
+        _ => words[0].eq_ignore_ascii_case(b"LIMIT"),
+    };
+    let count = counts[list].min(i64::MAX as usize).to_string();
+    let all_hits: &[&[u8]] = &[b"LIMIT", b"0", count.as_bytes()];
+    let words = step_words.iter().copied().chain((!step_words.iter().any(is_limit)).then_some(all_hits));
+    let steps = words.filter_map(|mut words| Step::parse(&mut words).transpose()).collect::<Result<_, _>>()?;
+    Ok(Pipeline::new(steps, definition, PipelineOptions { hybrid: Some(hybrid), ..options })?)
 }
 
 fn write_value(reply: &mut ReplyWriter<'_>, value: &Scalar<'_>) {

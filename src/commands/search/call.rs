@@ -2,20 +2,23 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cairn_search::{NamedDefinition, Warnings};
 
-use super::cluster::coordinate;
+use super::cluster::{coordinate, needed_nodes};
 use super::matches::{self, Stop};
 use super::scan::{Scan, WORKER_BYTES_MAX};
-use super::selection::Settings;
+use super::selection::{Selection, Settings};
 use super::task::{Kind, Task};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::READ;
+use crate::base::number::parse_u64;
 use crate::base::{clock, glob, memory};
 use crate::commands::REPLY_BYTES_MAX;
 use crate::config::choices::OnFullMemory;
 use crate::engine::Engine;
+use crate::engine::pool::{Pool, Queue};
 use crate::engine::search::SlotAccess;
 use crate::engine::search::cursors::Owner;
 use crate::engine::search::query_memory::{QUERY_TOO_LARGE, QueryMemory, Role};
@@ -58,7 +61,7 @@ fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
     require_indexed_keys(cx)?;
     check_memory(cx, kind)?;
     let call = Call::new(cx, args);
-    run_on_worker_or_pool(cx, args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
+    run_for_index(cx, Some(args[1]), args, move |runner, args, reply| answer(&call, kind, runner, args, reply))
 }
 
 /// Applies `search-on-oom`.
@@ -96,6 +99,11 @@ pub(super) fn answer(
             task.answer(scan, access)
         }) {
             Err(Stop::Outdated) => {}
+            // The time has ended before the search could begin.
+            Err(Stop::Interrupted) if runner.has_accepted_timeout(task.selection(), &deadline) && deadline.cut() => {
+                let nothing = task.join(&[], &|_| true, &|| false)?;
+                return task.write(nothing.after(&deadline), call, runner, &catalog.indexes, &live.name, reply);
+            }
             outcome => {
                 return task.write(outcome?.0.after(&deadline), call, runner, &catalog.indexes, &live.name, reply);
             }
@@ -116,6 +124,46 @@ pub(super) struct Call {
     /// False after CLIENT NO-TOUCH.
     pub touches_keys: bool,
     pub reply_bytes_max: usize,
+    pub arrival: Arrival,
+}
+
+/// What is known about the time of a query before it is parsed.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    steady_ms: u64,
+    /// The number after the last word TIMEOUT. This word can also be the name of a parameter or of a field.
+    named_timeout_ms: Option<u64>,
+}
+
+impl Arrival {
+    pub fn now(args: &[&[u8]]) -> Arrival {
+        let value = |pair: &[&[u8]]| pair[0].eq_ignore_ascii_case(b"TIMEOUT").then(|| parse_u64(pair[1]))?;
+        let options = args.get(3..).unwrap_or_default();
+        Arrival { steady_ms: clock::steady_ms(), named_timeout_ms: options.windows(2).rev().find_map(value) }
+    }
+
+    /// Returns the probable deadline. `default_ms` is the value of `search-timeout`.
+    pub fn expected_deadline_ms(self, default_ms: u64) -> Option<u64> {
+        Some(self.named_timeout_ms.unwrap_or(default_ms))
+            .filter(|ms| *ms > 0)
+            .map(|ms| self.steady_ms.saturating_add(ms))
+    }
+}
+
+/// The time that a query has.
+#[derive(Clone, Copy)]
+pub(super) enum TimeLimit {
+    None,
+    /// The option TIMEOUT. All time since the arrival counts.
+    Own(u64),
+    /// `search-timeout`. The time counts only from the end of the last wait for a build. This includes the waits of
+    /// other queries, because they can fill the pool.
+    Default(u64),
+}
+
+/// Must be called while a query waits for the build of an index, and at the end of this wait.
+pub(super) fn note_build_wait(engine: &Engine) {
+    engine.indexes.shards.build_wait_ms.fetch_max(clock::steady_ms(), Ordering::Relaxed);
 }
 
 impl Call {
@@ -128,6 +176,30 @@ impl Call {
             reads_replicas: cx.session.reads_replicas,
             touches_keys: !cx.session.no_touch,
             reply_bytes_max: cx.reply_bytes_max().min(REPLY_BYTES_MAX),
+            arrival: Arrival::now(args),
+        }
+    }
+
+    pub fn default_time_limit(&self) -> TimeLimit {
+        if self.settings.timeout_ms > 0 { TimeLimit::Default(self.settings.timeout_ms) } else { TimeLimit::None }
+    }
+
+    pub fn time_limit(&self, selection: &Selection<'_>) -> TimeLimit {
+        match selection.timeout_ms {
+            None => TimeLimit::None,
+            Some(ms) if ms != self.settings.timeout_ms || self.arrival.named_timeout_ms == Some(ms) => {
+                TimeLimit::Own(ms)
+            }
+            Some(ms) => TimeLimit::Default(ms),
+        }
+    }
+
+    pub fn deadline_ms(&self, engine: &Engine, limit: TimeLimit) -> Option<u64> {
+        let build_wait_ms = || engine.indexes.shards.build_wait_ms.load(Ordering::Relaxed);
+        match limit {
+            TimeLimit::None => None,
+            TimeLimit::Own(ms) => Some(self.arrival.steady_ms.saturating_add(ms)),
+            TimeLimit::Default(ms) => Some(self.arrival.steady_ms.max(build_wait_ms()).saturating_add(ms)),
         }
     }
 
@@ -159,6 +231,14 @@ impl Runner<'_, '_> {
         (self.is_cancelled)() || !self.memory.fits(0)
     }
 
+    /// Returns true if the time of a query in a pool is over, and its user accepts partial results.
+    pub fn has_accepted_timeout(&self, selection: &Selection<'_>, deadline: &Deadline) -> bool {
+        selection.allows_part
+            && deadline.is_over()
+            && matches!(self.access, SlotAccess::Waiting(_))
+            && !self.must_stop()
+    }
+
     /// Call this before long work that cannot stop in the middle. Fails on a worker that can hand it to a pool.
     pub fn leave_worker_if(&self, is_long: bool) -> Result<(), Stop> {
         if is_long && matches!(self.access, SlotAccess::Until(..)) { Err(Stop::Interrupted) } else { Ok(()) }
@@ -178,7 +258,6 @@ pub(super) const NEEDS_OTHER_SHARDS: ReplyError =
     ReplyError::new("ERR this command needs other shards, so it cannot run in a transaction or a script");
 
 /// The deadline of a query, and the warnings for its reply.
-/// The time for which the query waits for a new index does not count.
 #[derive(Default)]
 pub(super) struct Deadline {
     end_ms: Cell<Option<u64>>,
@@ -188,10 +267,18 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// Does nothing if the time already runs.
+    /// Lets the time count from now. Does nothing if the time already runs.
     pub fn start(&self, timeout_ms: Option<u64>) {
-        self.end_ms
-            .update(|end_ms| end_ms.or(timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms))));
+        self.end_at(timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms)));
+    }
+
+    /// Does nothing if the time already runs.
+    pub fn end_at(&self, end_ms: Option<u64>) {
+        self.end_ms.update(|old| old.or(end_ms));
+    }
+
+    pub fn end_ms(&self) -> Option<u64> {
+        self.end_ms.get()
     }
 
     pub fn reset(&self) {
@@ -240,14 +327,33 @@ pub(super) fn run_on_worker_or_pool(
     args: &[&[u8]],
     work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
 ) -> CommandResult {
+    run_for_index(cx, None, args, work)
+}
+
+/// Like [`run_on_worker_or_pool`]. With the name of an index, `work` may wait only for the shards of this index.
+pub(super) fn run_for_index(
+    cx: &mut Cx<'_>,
+    index: Option<&[u8]>,
+    args: &[&[u8]],
+    work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
+) -> CommandResult {
     let role = if cx.engine().cluster.is_enabled() { Role::Coordinator } else { Role::Local };
-    run_in_role(cx, role, args, work)
+    run(cx, (role, index), args, work)
 }
 
 /// Like [`run_on_worker_or_pool`], with the pool of this role.
 pub(super) fn run_in_role(
     cx: &mut Cx<'_>,
     role: Role,
+    args: &[&[u8]],
+    work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
+) -> CommandResult {
+    run(cx, (role, None), args, work)
+}
+
+fn run(
+    cx: &mut Cx<'_>,
+    (role, index): (Role, Option<&[u8]>),
     args: &[&[u8]],
     work: impl Fn(&mut Runner<'_, '_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Stop> + Send + 'static,
 ) -> CommandResult {
@@ -274,10 +380,15 @@ pub(super) fn run_in_role(
             outcome => return outcome.map_err(Stop::into_error),
         }
     }
-    let pool = if role == Role::Coordinator { &engine.indexes.shards.coordinators } else { &engine.indexes.queries };
+    let of_shards = (role == Role::Coordinator)
+        .then(|| engine.indexes.shards.queries.get(needed_nodes(engine, index, cx.session.reads_replicas)));
+    let pool: &Pool = of_shards.as_deref().unwrap_or(&engine.indexes.queries);
+    // A query leaves the queue at its deadline. It then finds out itself whether its time is over.
+    let latest_start_ms = Arrival::now(args).expected_deadline_ms(cx.config().search_timeout);
     let engine = cx.worker.engine.clone();
-    cx.reply_from_query(pool, args, move |reply, args, is_cancelled| {
+    cx.reply_from_query(Queue { pool, latest_start_ms }, args, move |reply, args, is_cancelled| {
         let (access, memory) = (SlotAccess::Waiting(&engine.keyspace), &QueryMemory::new(&engine, role));
+        memory.set_deadline(latest_start_ms);
         let (runner, start) = (&mut Runner { engine: &engine, access, is_cancelled, memory }, reply.len());
         loop {
             match work(runner, args, reply) {
@@ -289,3 +400,6 @@ pub(super) fn run_in_role(
     });
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

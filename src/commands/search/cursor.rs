@@ -6,7 +6,7 @@
 use cairn_search::Table;
 
 use super::aggregate::write_rows;
-use super::call::{Call, Runner, answer, run_on_worker_or_pool};
+use super::call::{Call, Runner, answer, run_for_index, run_in_role};
 use super::matches::Stop;
 use super::selection::{Arguments, error};
 use super::task::Kind;
@@ -14,6 +14,7 @@ use crate::base::memory::size_class;
 use crate::base::number::parse_u64;
 use crate::engine::Engine;
 use crate::engine::search::cursors::{Cursor, NoRoom, Unread};
+use crate::engine::search::query_memory::Role;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 
@@ -49,14 +50,14 @@ impl CursorOptions {
 /// Writes the first reply, and keeps the rest. `args` is the whole FT.AGGREGATE, and `index` the name of its index.
 pub(super) fn open(
     mut table: Table,
-    CursorOptions { count, idle_ms_max }: CursorOptions,
+    options: CursorOptions,
     (index, args): (&[u8], &[&[u8]]),
     call: &Call,
     runner: &Runner<'_, '_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Stop> {
     reply.array(2);
-    write_rows(&mut table, count, call, &|| runner.require_memory(0), reply)?;
+    write_rows(&mut table, options.count, call, &|| runner.require_memory(0), reply)?;
     // As in Redis, only the first reply has the total.
     table.total = 0;
     let (bytes, unread) = match table.later_keys.take().filter(|keys| !keys.is_empty()) {
@@ -74,6 +75,33 @@ pub(super) fn open(
             return Ok(());
         }
     };
+    reply.unsigned(store((bytes, unread), options, index, call, runner)?);
+    Ok(())
+}
+
+/// Opens a cursor for each table, or none. Returns their ids.
+pub(super) fn open_pair(
+    [first, second]: [Table; 2],
+    options: CursorOptions,
+    index: &[u8],
+    call: &Call,
+    runner: &Runner<'_, '_>,
+) -> Result<[u64; 2], Stop> {
+    let open =
+        |table: Table| store((table.memory_bytes(size_class), Unread::Rows(table)), options, index, call, runner);
+    let first = open(first)?;
+    let second = open(second).inspect_err(|_| drop(runner.engine.indexes.cursors.take(first, &call.owner())))?;
+    Ok([first, second])
+}
+
+/// Returns the id of a new cursor. `bytes` is the memory of `unread`.
+fn store(
+    (bytes, unread): (usize, Unread),
+    CursorOptions { count, idle_ms_max }: CursorOptions,
+    index: &[u8],
+    call: &Call,
+    runner: &Runner<'_, '_>,
+) -> Result<u64, Stop> {
     let engine = runner.engine;
     runner.memory.release();
     let memory =
@@ -87,8 +115,7 @@ pub(super) fn open(
     let cursor = Cursor { id: 0, index: index.to_vec(), owner: call.owner(), unread, count, idle_ms_max, memory };
     let count_max = call.settings.cursors_max;
     let too_many = || error(format!("ERR an index can have at most {count_max} cursors on one node"));
-    reply.unsigned(engine.indexes.cursors.put(cursor, count_max).ok_or_else(too_many)?);
-    Ok(())
+    Ok(engine.indexes.cursors.put(cursor, count_max).ok_or_else(too_many)?)
 }
 
 /// Writes the next rows. Returns true if more are left. After [`Stop::Interrupted`], the cursor is unchanged.
@@ -105,6 +132,7 @@ fn write_next(
             let bytes = table.bytes_of_first(cursor.count, size_class);
             runner.require_memory(bytes)?;
             write_rows(table, cursor.count, call, &|| Ok(()), reply)?;
+            table.total = 0;
             cursor.memory.shrink_by(bytes as u64);
             Ok(table.row_count() > 0)
         }
@@ -135,7 +163,7 @@ pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(ReplyError::Syntax),
     };
     let call = Call::new(cx, args);
-    run_on_worker_or_pool(cx, args, move |runner, args, reply| {
+    let read = move |runner: &mut Runner<'_, '_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>| {
         let not_found = || ReplyError::with_quoted_bytes("Cursor not found, id: ", args[3], "");
         let mut cursor = take_cursor(runner.engine, &call, args[3])?.ok_or_else(not_found)?;
         runner.engine.indexes.find(&cursor.index).inspect(|live| live.note_use());
@@ -146,7 +174,12 @@ pub fn cursor_read(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let is_kept = matches!(outcome, Ok(true) | Err(Stop::Interrupted));
         let id = is_kept.then(|| runner.engine.indexes.cursors.put(cursor, usize::MAX)).flatten();
         outcome.map(|_| reply.unsigned(id.unwrap_or(0)))
-    })
+    };
+    // A cursor that holds its rows needs no other shard.
+    match parse_u64(args[3]).and_then(|id| cx.engine().indexes.cursors.queried_index(id)) {
+        Some(index) => run_for_index(cx, Some(&index), args, read),
+        None => run_in_role(cx, Role::Local, args, read),
+    }
 }
 
 /// FT.CURSOR DEL index id

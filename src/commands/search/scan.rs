@@ -9,7 +9,7 @@ use cairn_search::{
     Definition, DocumentList, Field, Hit, Matches, Order, Original, Query, Scorer, SearchOptions, Snapshot,
 };
 
-use super::call::{Call, Deadline, Runner};
+use super::call::{Call, Deadline, Runner, TimeLimit, note_build_wait};
 use super::content::Document;
 use super::instant::{QueryInstant, Use};
 use super::matches::{self, Stop};
@@ -82,9 +82,21 @@ impl Scan<'_> {
         }
         let (query, vector_query) = (selection.query(live.definition())?, selection.vector_query(live.definition())?);
         let stale_mark_count = live.stale_mark_count();
-        memory.ignore(|| matches::wait_until_complete(engine, live, &mut runner.access, is_cancelled))?;
+        let (limit, was_complete) = (call.time_limit(selection), live.is_complete());
+        if let TimeLimit::Own(_) = limit {
+            deadline.end_at(call.deadline_ms(engine, limit));
+        }
+        let ends_wait = &|| {
+            note_build_wait(engine);
+            is_cancelled() || matches!(limit, TimeLimit::Own(_)) && deadline.is_over()
+        };
+        memory.ignore(|| matches::wait_until_complete(engine, live, &mut runner.access, ends_wait))?;
+        if !was_complete {
+            note_build_wait(engine);
+        }
         live.note_use();
-        deadline.start(selection.timeout_ms);
+        deadline.end_at(call.deadline_ms(engine, limit));
+        memory.set_deadline(deadline.end_ms());
         let started = clock::raw_ticks();
         let must_stop = &|| is_cancelled() || deadline.is_over() || !memory.fits(0);
         let reads_values = selection.reads_values || query.has_vectors() || vector_query.is_some();

@@ -48,6 +48,8 @@ pub(super) enum Task<'a> {
 pub(super) enum Answer {
     Page(Page),
     Table(Table),
+    /// The hits of the text and of the vector, for the cursors of FT.HYBRID.
+    Lists(Box<[Table; 2]>),
     Tags(BTreeSet<Vec<u8>>),
     Spellings(Spellings),
 }
@@ -55,8 +57,12 @@ pub(super) enum Answer {
 impl Answer {
     /// Adds the warnings of the query to the reply.
     pub fn after(mut self, deadline: &Deadline) -> Answer {
-        if let Answer::Page(Page { warnings, .. }) | Answer::Table(Table { warnings, .. }) = &mut self {
-            *warnings = deadline.warnings();
+        match &mut self {
+            Answer::Page(Page { warnings, .. }) | Answer::Table(Table { warnings, .. }) => {
+                *warnings = deadline.warnings()
+            }
+            Answer::Lists(lists) => lists.iter_mut().for_each(|list| list.warnings = deadline.warnings()),
+            Answer::Tags(_) | Answer::Spellings(_) => {}
         }
         self
     }
@@ -105,7 +111,7 @@ impl<'a> Task<'a> {
             Task::Search(request) => Answer::Page(hits::page(scan, request, access)?),
             Task::SpellCheck(check) => Answer::Spellings(check.collect(scan)?),
             Task::Aggregate(request) => {
-                Answer::Table(request.collect(scan, access)?.finish(&|| scan.extend_if_late().is_err())?)
+                request.finish(request.collect(scan, access)?, &|| scan.extend_if_late().is_err())?
             }
             Task::TagValues(_, field) => Answer::Tags(tags(scan, *field)?.into_iter().map(<[u8]>::to_vec).collect()),
         })
@@ -142,7 +148,7 @@ impl<'a> Task<'a> {
         }
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::join(request, parts).ok_or(DAMAGED_MESSAGE)?),
-            Task::Aggregate(request) => Answer::Table(request.join(parts, fits)?.finish(must_stop)?),
+            Task::Aggregate(request) => request.finish(request.join(parts, fits)?, must_stop)?,
             Task::SpellCheck(check) => Answer::Spellings(check.join(parts).ok_or(DAMAGED_MESSAGE)?),
             Task::TagValues(..) => {
                 let mut tags = BTreeSet::new();
@@ -171,6 +177,9 @@ impl<'a> Task<'a> {
             }
             (Task::Aggregate(request), Answer::Table(table)) => {
                 return request.write(table, call, runner, index, reply);
+            }
+            (Task::Aggregate(request), Answer::Lists(lists)) => {
+                request.write_lists(*lists, call, runner, index, reply)?
             }
             (Task::SpellCheck(check), Answer::Spellings(found)) => check.write(found, definitions, reply)?,
             (Task::TagValues(..), Answer::Tags(tags)) => {

@@ -214,6 +214,7 @@ fn answer_with_checks(server: &RefCell<TestServer>, kind: Kind, query: &str, on_
         reads_replicas: false,
         touches_keys: true,
         reply_bytes_max: usize::MAX,
+        arrival: super::call::Arrival::now(&[]),
     };
     let (engine, mut bytes) = (&server.borrow().engine.clone(), Vec::new());
     let is_cancelled = &|| {
@@ -281,6 +282,7 @@ fn a_timeout_while_the_values_to_sort_are_read_gives_a_part_only_on_request() {
             reads_replicas: false,
             touches_keys: true,
             reply_bytes_max: usize::MAX,
+            arrival: super::call::Arrival::now(&[]),
         };
         // A query calls this before it reads a key. So each key takes one millisecond.
         let is_cancelled = &|| {

@@ -1,4 +1,4 @@
-//! The cursors of FT.AGGREGATE. They take their memory from the budget, and can use half of it.
+//! The cursors of FT.AGGREGATE and FT.HYBRID. They take their memory from the budget, and can use half of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -111,6 +111,12 @@ impl Cursors {
     pub fn take(&self, id: u64, owner: &Owner) -> Option<Cursor> {
         let is_match = |(end_ms, cursor): &(u64, Cursor)| cursor.owner == *owner && clock::steady_ms() < *end_ms;
         self.all.lock().extract_if(id..=id, |_, entry| is_match(entry)).next().map(|(_, (_, cursor))| cursor)
+    }
+
+    /// Returns the index of a cursor if its next read runs a query.
+    pub fn queried_index(&self, id: u64) -> Option<Vec<u8>> {
+        let all = self.all.lock();
+        all.get(&id).filter(|(_, it)| matches!(it.unread, Unread::Keys { .. })).map(|(_, it)| it.index.clone())
     }
 
     /// Returns the number of removed cursors.

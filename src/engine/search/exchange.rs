@@ -62,14 +62,26 @@ impl Report {
 
 pub type Outcomes<T> = BTreeMap<NodeId, Result<T, ShardError>>;
 
+/// Returns true if the caller no longer waits. The missing nodes then count as unavailable.
+pub type MustStop<'a> = &'a dyn Fn() -> bool;
+pub const NEVER: MustStop<'static> = &|| false;
+
 /// Sends FT._SHARD to several nodes at once, and waits for their replies.
 pub fn ask_all<'a>(engine: &Engine, questions: impl Iterator<Item = (NodeId, Vec<&'a [u8]>)>) -> Outcomes<Vec<u8>> {
+    ask_until(engine, questions, NEVER)
+}
+
+fn ask_until<'a>(
+    engine: &Engine,
+    questions: impl Iterator<Item = (NodeId, Vec<&'a [u8]>)>,
+    must_stop: MustStop<'_>,
+) -> Outcomes<Vec<u8>> {
     let pending: Vec<_> = questions.map(|(node, arguments)| (node, engine.ask_shard(node, &arguments))).collect();
     let (start_ms, timeouts) = (clock::steady_ms(), &engine.indexes.shards.timeouts);
     timeouts.lock().retain(|_, at_ms| start_ms < *at_ms + SILENT_MS);
     let outcome = |(node, wait): (NodeId, PendingReply<'_>)| {
         let end_ms = start_ms + if timeouts.lock().contains_key(&node) { SILENT_REPLY_MS_MAX } else { REPLY_MS_MAX };
-        let reply = wait(&|| clock::steady_ms() > end_ms);
+        let reply = wait(&|| clock::steady_ms() > end_ms || must_stop());
         if reply.is_ok() {
             timeouts.lock().remove(&node);
         } else if clock::steady_ms() > start_ms + REPLY_MS_MAX {
@@ -81,8 +93,13 @@ pub fn ask_all<'a>(engine: &Engine, questions: impl Iterator<Item = (NodeId, Vec
 }
 
 /// Asks nodes for their definitions. Those that equal `own` are not transferred.
-pub fn fetch(engine: &Engine, nodes: impl IntoIterator<Item = NodeId>, own: &Definitions) -> Outcomes<Report> {
-    ask_for_reports(engine, nodes, own, &[b"DEFINITIONS", &own.digest().to_le_bytes()])
+pub fn fetch(
+    engine: &Engine,
+    nodes: impl IntoIterator<Item = NodeId>,
+    own: &Definitions,
+    must_stop: MustStop<'_>,
+) -> Outcomes<Report> {
+    ask_for_reports(engine, nodes, own, &[b"DEFINITIONS", &own.digest().to_le_bytes()], must_stop)
 }
 
 /// Like [`fetch`], and also asks each node for its promise.
@@ -92,7 +109,7 @@ pub fn prepare(
     own: &Definitions,
     ballot: Version,
 ) -> Outcomes<Report> {
-    ask_for_reports(engine, nodes, own, &[b"PREPARE", &own.digest().to_le_bytes(), &encode_ballot(ballot)])
+    ask_for_reports(engine, nodes, own, &[b"PREPARE", &own.digest().to_le_bytes(), &encode_ballot(ballot)], NEVER)
 }
 
 pub fn encode_ballot(ballot: Version) -> Vec<u8> {
@@ -106,8 +123,9 @@ fn ask_for_reports(
     nodes: impl IntoIterator<Item = NodeId>,
     own: &Definitions,
     question: &[&[u8]],
+    must_stop: MustStop<'_>,
 ) -> Outcomes<Report> {
-    let replies = ask_all(engine, nodes.into_iter().map(|node| (node, question.to_vec())));
+    let replies = ask_until(engine, nodes.into_iter().map(|node| (node, question.to_vec())), must_stop);
     let decode = |reply: Vec<u8>| Report::decode(&reply, own).ok_or(ShardError::Failed(DAMAGED_MESSAGE));
     replies.into_iter().map(|(node, reply)| (node, reply.and_then(decode))).collect()
 }
@@ -121,12 +139,21 @@ pub fn newest(own: &Definitions, reports: &Outcomes<Report>) -> Definitions {
 
 /// Sends the missing definitions to each node that has replied.
 pub fn update(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions) -> Outcomes<()> {
-    send_missing(engine, reports, definitions, &[b"MERGE"], |_, missing| !missing.is_empty())
+    update_until(engine, reports, definitions, NEVER)
+}
+
+pub fn update_until(
+    engine: &Engine,
+    reports: &Outcomes<Report>,
+    definitions: &Definitions,
+    must_stop: MustStop<'_>,
+) -> Outcomes<()> {
+    send_missing(engine, reports, definitions, &[b"MERGE"], must_stop, |_, missing| !missing.is_empty())
 }
 
 /// Ends a change on each node that has given it a promise, and sends this node the missing definitions.
 pub fn commit(engine: &Engine, reports: &Outcomes<Report>, definitions: &Definitions, ballot: Version) -> Outcomes<()> {
-    send_missing(engine, reports, definitions, &[b"COMMIT", &encode_ballot(ballot)], |report, _| {
+    send_missing(engine, reports, definitions, &[b"COMMIT", &encode_ballot(ballot)], NEVER, |report, _| {
         report.promised == ballot
     })
 }
@@ -136,6 +163,7 @@ fn send_missing(
     reports: &Outcomes<Report>,
     definitions: &Definitions,
     command: &[&[u8]],
+    must_stop: MustStop<'_>,
     is_wanted: impl Fn(&Report, &Definitions) -> bool,
 ) -> Outcomes<()> {
     let messages = reports.iter().filter_map(|(node, report)| {
@@ -144,7 +172,8 @@ fn send_missing(
         is_wanted(report, &missing).then(|| (*node, missing.encode()))
     });
     let messages: Vec<(NodeId, Vec<u8>)> = messages.collect();
-    let mut replies = ask_all(engine, messages.iter().map(|(node, missing)| (*node, [command, &[missing]].concat())));
+    let questions = messages.iter().map(|(node, missing)| (*node, [command, &[missing]].concat()));
+    let mut replies = ask_until(engine, questions, must_stop);
     let outcome = |(node, report): (&NodeId, &Result<Report, ShardError>)| {
         (*node, report.as_ref().map_err(Clone::clone).and_then(|_| replies.remove(node).transpose()).map(drop))
     };
@@ -197,7 +226,7 @@ impl Exchange {
         }
         let is_due = |node: &NodeId| !self.informed.contains(node) && (is_check_due || !self.refusing.contains(node));
         let nodes = layout.shards.keys().copied().filter(|node| is_source && *node != layout.myself && is_due(node));
-        for (node, outcome) in update(engine, &fetch(engine, nodes, own), own) {
+        for (node, outcome) in update(engine, &fetch(engine, nodes, own, NEVER), own) {
             match outcome {
                 Ok(()) => {
                     self.informed.insert(node);

@@ -7,6 +7,8 @@
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use cairn_search::QueryError;
+
 use crate::base::budget::{Budget, Lease, Refusal};
 use crate::base::{clock, memory};
 use crate::engine::Engine;
@@ -60,13 +62,28 @@ pub struct QueryMemory<'e> {
     granted_bytes: Cell<Option<u64>>,
     setback_count: Cell<u32>,
     check_count: Cell<u32>,
+    /// The steady time at which the query stops waiting for memory.
+    deadline_ms: Cell<Option<u64>>,
+    /// True if a wait has ended at this deadline.
+    was_late: Cell<bool>,
 }
 
 impl<'e> QueryMemory<'e> {
     pub fn new(engine: &'e Engine, role: Role) -> QueryMemory<'e> {
-        let (shortage, granted_bytes, setback_count, check_count) = Default::default();
+        let (shortage, granted_bytes, setback_count, check_count, deadline_ms, was_late) = Default::default();
         let (lease, base_bytes) = (engine.memory.budget.empty_lease().into(), memory::thread_bytes().into());
-        QueryMemory { engine, role, lease, base_bytes, shortage, granted_bytes, setback_count, check_count }
+        QueryMemory {
+            engine,
+            role,
+            lease,
+            base_bytes,
+            shortage,
+            granted_bytes,
+            setback_count,
+            check_count,
+            deadline_ms,
+            was_late,
+        }
     }
 
     /// Returns the memory of a query that cannot wait, as in a transaction. It goes before the waiting queries.
@@ -157,16 +174,26 @@ impl<'e> QueryMemory<'e> {
         self.change_lease(|lease| lease.resize(0));
     }
 
+    pub fn set_deadline(&self, deadline_ms: Option<u64>) {
+        self.deadline_ms.set(deadline_ms);
+    }
+
     /// Waits until a short query can begin again. The query must have freed its memory, and must hold no slot.
-    /// Fails if the query is too large, or is cancelled.
+    /// Fails if the query is too large, or is cancelled. At its deadline, the query gets one more attempt without a
+    /// lease, in which it can reply with partial results.
     pub fn wait(&self, is_cancelled: &dyn Fn() -> bool) -> Result<(), ReplyError> {
         let needed = self.shortage.take().expect("the query is short");
         self.release();
         let lacks_progress = self.granted_bytes.get().is_some_and(|granted| needed <= granted);
         self.leases().waiting_count.fetch_add(1, Ordering::Relaxed);
-        let waited = self.wait_for_lease(needed, is_cancelled);
+        let is_late = || self.deadline_ms.get().is_some_and(|deadline_ms| clock::steady_ms() > deadline_ms);
+        let waited = self.wait_for_lease(needed, &|| is_cancelled() || is_late());
         self.leases().waiting_count.fetch_sub(1, Ordering::Relaxed);
-        self.setback_count.update(|count| count + u32::from(lacks_progress || waited.is_err()));
+        if waited != Err(Refusal::Stopped) || !is_late() {
+            self.setback_count.update(|count| count + u32::from(lacks_progress || waited.is_err()));
+        } else if self.was_late.replace(true) {
+            return Err(ReplyError::Text(QueryError::Stopped.to_string().into()));
+        }
         if waited == Err(Refusal::TooLarge) || self.setback_count.get() >= SETBACKS_MAX || is_cancelled() {
             return Err(QUERY_TOO_LARGE);
         }

@@ -2,6 +2,7 @@
 //! The bus has no login, and must stay free for heartbeats.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
@@ -13,10 +14,10 @@ use crate::cluster::node::flag;
 use crate::cluster::ports::ClientAddress;
 use crate::cluster::{ClusterState, NodeId, Topology};
 use crate::engine::Engine;
-use crate::engine::pool::Pool;
+use crate::engine::pool::{Pool, Pools};
 use crate::resp::{ReplyError, write_command};
 
-/// Limit for the commands that wait for other shards at the same time. Further ones wait for a thread.
+/// Limit for the commands that wait for the same shards at the same time. Further ones wait for a thread.
 const COORDINATORS_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -45,7 +46,7 @@ pub type PendingReply<'a> = Box<dyn FnOnce(&dyn Fn() -> bool) -> Result<Vec<u8>,
 
 /// The connections to the client ports of other nodes.
 pub trait ShardLinks: Send + Sync {
-    /// Sends a command. It must do no harm if the command arrives twice.
+    /// Sends a command, without waiting for the node. It must do no harm if the command arrives twice.
     fn send<'a>(&'a self, engine: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a>;
 
     /// Closes the connections that were not used for some time.
@@ -55,8 +56,12 @@ pub trait ShardLinks: Send + Sync {
 pub struct Shards {
     /// Set once, at the start of cluster mode.
     pub links: OnceLock<Box<dyn ShardLinks>>,
-    /// For commands that wait for other shards. If they used the pool of the engine, two nodes could wait for each other.
+    /// For changes that wait for other shards. If they used the pool of the engine, two nodes could wait for each other.
     pub coordinators: Pool,
+    /// For queries, by the other nodes that they need. So a silent node delays only the queries that need it.
+    pub queries: Pools<Vec<NodeId>>,
+    /// The last steady time at which a query has waited for the build of an index, on this node or on another shard.
+    pub build_wait_ms: AtomicU64,
     /// Held while a command changes the definitions on all shards. So the changes of one node never compete.
     pub change_lock: Mutex<()>,
     pub promise: Mutex<Promise>,
@@ -74,6 +79,8 @@ impl Default for Shards {
         Shards {
             links,
             coordinators: Pool::new(COORDINATORS_MAX),
+            queries: Pools::new(COORDINATORS_MAX),
+            build_wait_ms: AtomicU64::new(0),
             change_lock,
             promise,
             timeouts,

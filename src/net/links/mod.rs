@@ -3,5 +3,6 @@
 pub mod bus;
 pub mod migrate;
 mod moves;
+pub(super) mod own_password;
 mod peer;
 mod shard_links;

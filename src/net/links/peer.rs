@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
+use super::own_password::{self, OwnPassword};
 use crate::base::number::parse_u64;
 use crate::cluster::node::NodeAddress;
 use crate::config::Config;
@@ -53,8 +54,30 @@ pub(super) fn log_in(
         let mut auth = Vec::new();
         write_command(&mut auth, &words);
         call(&mut socket, &auth)?;
+    } else if let Some(password) = OwnPassword::of(engine) {
+        log_in_with(password, engine, address, &mut socket)?;
     }
     Ok(socket)
+}
+
+fn log_in_with(
+    password: OwnPassword,
+    engine: &Engine,
+    address: &NodeAddress,
+    socket: &mut BufReader<BlockingStream>,
+) -> io::Result<()> {
+    socket.get_mut().write_all(own_password::PROBE)?;
+    let reply = read_line(socket)?;
+    if reply.is_empty() || tls::is_alert(&reply) {
+        return Err(unexpected_reply(&reply));
+    }
+    let Some(login) = password.begin_login(engine, (&address.ip, address.port), &reply) else { return Ok(()) };
+    loop {
+        match login.poll()? {
+            Some(command) => return call(socket, command),
+            None => std::thread::sleep(own_password::POLL),
+        }
+    }
 }
 
 fn open(

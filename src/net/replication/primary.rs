@@ -31,6 +31,7 @@ use crate::engine::Engine;
 use crate::engine::clients::mailbox::Message;
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
+use crate::net::links::own_password;
 use crate::net::listener::Acceptor;
 use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
@@ -230,7 +231,12 @@ impl ConnectAttempt<'_> {
             .await
             .map_err(|_| LinkError::ConnectTimeout)?
             .map_err(LinkError::Connect)?;
-        Ok(tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream))
+        let mut socket = tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream);
+        timeout(self.timeout(), own_password::log_in(&self.link.engine, (host, *port), &mut socket))
+            .await
+            .map_err(|_| LinkError::ReplyTimeout)?
+            .map_err(LinkError::Connect)?;
+        Ok(socket)
     }
 
     /// Does the handshake. Returns the kind of sync that the primary offers.

@@ -13,11 +13,11 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::coverage::{Coverage, Layout, Remainder};
 use crate::commands::search::NO_INDEX;
-use crate::commands::search::call::{Call, Deadline, FINISH_MS, Runner};
+use crate::commands::search::call::{Call, Deadline, FINISH_MS, Runner, TimeLimit, note_build_wait};
 use crate::commands::search::matches::Stop;
-use crate::commands::search::selection::Selection;
 use crate::commands::search::series::SeriesSubject;
 use crate::commands::search::task::{Kind, Task};
+use crate::engine::Engine;
 use crate::engine::search::query_memory::QUERY_TOO_LARGE_TEXT;
 use crate::engine::search::shards::{DAMAGED_MESSAGE, ShardError};
 use crate::engine::search::{SlotAccess, exchange};
@@ -28,12 +28,42 @@ use crate::resp::{ReplyError, ReplyWriter};
 const PAUSE_MS: [u64; 2] = [2, 100];
 /// Even without a timeout, a query fails if a shard is unavailable for this time.
 const UNAVAILABLE_MS_MAX: u64 = 30_000;
+/// If partial results are accepted, this node has this time for its part, even after a long wait in the queue.
+const LATE_PART_MS: u64 = FINISH_MS / 4;
+
+/// Returns the other nodes for which a query of an index will wait. Without a known index, these are all shards.
+pub(in crate::commands::search) fn needed_nodes(
+    engine: &Engine,
+    index: Option<&[u8]>,
+    reads_replicas: bool,
+) -> Vec<NodeId> {
+    let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
+    let index = index.and_then(|name| catalog.indexes.find(name));
+    let slots = index.map_or_else(SlotSet::all, |index| slots_of(&index.definition));
+    let own = if reads_replicas && index.is_some() { layout.primary } else { layout.myself };
+    layout
+        .shards
+        .iter()
+        .filter(|(node, owned)| **node != own && owned.intersects(&slots))
+        .map(|(node, _)| *node)
+        .collect()
+}
 
 /// Returns the local definitions. If this shard has no slots or lacks `name`, merges those of the other shards.
 pub(in crate::commands::search) fn known_definitions<'d>(
     runner: &Runner<'_, '_>,
     own: &'d Definitions,
     name: Option<&[u8]>,
+) -> Result<Cow<'d, Definitions>, Stop> {
+    definitions_until(runner, own, name, None)
+}
+
+/// Like [`known_definitions`], but leaves out the shards that have not answered at the steady time `end_ms`.
+fn definitions_until<'d>(
+    runner: &Runner<'_, '_>,
+    own: &'d Definitions,
+    name: Option<&[u8]>,
+    end_ms: Option<u64>,
 ) -> Result<Cow<'d, Definitions>, Stop> {
     let Some(layout) = runner.engine.layout() else { return Ok(Cow::Borrowed(own)) };
     let is_enough = layout.shards.contains_key(&layout.primary) && name.is_none_or(|name| own.find(name).is_some());
@@ -42,7 +72,8 @@ pub(in crate::commands::search) fn known_definitions<'d>(
     }
     runner.require_pool()?;
     let others = layout.shards.keys().copied().filter(|node| *node != layout.myself);
-    Ok(Cow::Owned(exchange::newest(own, &exchange::fetch(runner.engine, others, own))))
+    let must_stop = &|| (runner.is_cancelled)() || end_ms.is_some_and(|end_ms| clock::steady_ms() > end_ms);
+    Ok(Cow::Owned(exchange::newest(own, &exchange::fetch(runner.engine, others, own, must_stop))))
 }
 
 pub(in crate::commands::search) fn coordinate(
@@ -53,21 +84,21 @@ pub(in crate::commands::search) fn coordinate(
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Stop> {
     let (catalog, deadline) = (runner.engine.catalog.current(), Deadline::default());
-    let mut known = known_definitions(runner, &catalog.indexes, Some(args[1]))?;
+    // The query can be parsed only with its definition.
+    let end_ms = call.arrival.expected_deadline_ms(call.settings.timeout_ms);
+    let mut known = definitions_until(runner, &catalog.indexes, Some(args[1]), end_ms)?;
     loop {
         let index = known.find(args[1]).ok_or(NO_INDEX)?.clone();
         let task = Task::parse(kind, args, call.settings, &index)?;
         runner.leave_worker_if(task.reads_dictionaries())?;
-        let Selection { timeout_ms, allows_part, .. } = *task.selection();
+        let (limit, allows_part) = (call.time_limit(task.selection()), task.selection().allows_part);
         let version = known.version(&ItemName::Index(index.name.clone())).expect("the index is known");
         let (name, fingerprint) = (index.name.clone(), index.definition.fingerprint());
         let (subject, slots) =
             (Subject::Index(IndexSubject { kind, name, version, fingerprint }), slots_of(&index.definition));
-        let mut rounds = Rounds { call, args, subject, slots, known: &mut known, deadline: &deadline, allows_part };
-        // Each shard needs time to finish its partial results.
-        match rounds
-            .collect_parts(runner, timeout_ms.map(|ms| ms.saturating_add(if allows_part { FINISH_MS } else { 0 })))
-        {
+        let mut rounds =
+            Rounds { call, args, subject, slots, known: &mut known, limit, deadline: &deadline, allows_part };
+        match rounds.collect_parts(runner) {
             Err(Stop::Outdated) => {}
             parts => {
                 let must_stop = &|| runner.must_stop() || deadline.is_over();
@@ -87,8 +118,8 @@ pub(in crate::commands::search) fn collect_series_parts(
 ) -> Result<Vec<Vec<u8>>, Stop> {
     let (subject, slots) = (Subject::Series(subject), SlotSet::all());
     let (known, deadline) = (&mut Cow::Owned(Definitions::default()), &Deadline::default());
-    Rounds { call, args, subject, slots, known, deadline, allows_part: false }
-        .collect_parts(runner, Some(call.settings.timeout_ms).filter(|ms| *ms > 0))
+    Rounds { call, args, subject, slots, known, limit: call.default_time_limit(), deadline, allows_part: false }
+        .collect_parts(runner)
 }
 
 /// Returns the slots that can have keys of an index. A prefix with a whole hash tag has only one.
@@ -107,18 +138,25 @@ struct Rounds<'a, 'd> {
     subject: Subject,
     slots: SlotSet,
     known: &'a mut Cow<'d, Definitions>,
+    limit: TimeLimit,
     deadline: &'a Deadline,
     allows_part: bool,
 }
 
 impl Rounds<'_, '_> {
     /// Asks until each slot has an answer. Fails with [`Stop::Outdated`] if it has learned a newer definition.
-    fn collect_parts(&mut self, runner: &mut Runner<'_, '_>, timeout_ms: Option<u64>) -> Result<Vec<Vec<u8>>, Stop> {
+    fn collect_parts(&mut self, runner: &mut Runner<'_, '_>) -> Result<Vec<Vec<u8>>, Stop> {
         let (mut coverage, mut parts) = (Coverage::new(self.slots.clone()), Vec::new());
         let (mut pause_ms, mut failing_since_ms, mut has_gap) = (PAUSE_MS[0], None, false);
         while !coverage.is_complete() {
             redirect::check_readable(runner.engine)?;
-            self.deadline.start(timeout_ms);
+            let end_ms = self.call.deadline_ms(runner.engine, self.limit);
+            // Each shard needs time to finish its partial results.
+            self.deadline.end_at(end_ms.map(|ms| ms.saturating_add(if self.allows_part { FINISH_MS } else { 0 })));
+            runner.memory.set_deadline(end_ms);
+            if self.deadline.is_over() && !self.allows_part {
+                return Err(Stop::Interrupted);
+            }
             let (mut failure, mut is_building) = (None, false);
             for (node, question, answer) in self.ask(runner, &coverage)? {
                 match answer {
@@ -152,18 +190,27 @@ impl Rounds<'_, '_> {
                 }
                 coverage.on_failure(&question.assignment);
             }
-            if self.allows_part && !coverage.is_complete() && !is_building && self.deadline.is_over() {
+            if is_building {
+                note_build_wait(runner.engine);
+            }
+            let (build_counts, is_search_over) =
+                (matches!(self.limit, TimeLimit::Own(_)), end_ms.is_some_and(|end_ms| clock::steady_ms() > end_ms));
+            let is_over = if is_building { build_counts && is_search_over } else { self.deadline.is_over() };
+            if self.allows_part && !coverage.is_complete() && is_over {
                 has_gap = true;
                 break;
             } else if let Some(reason) = failure {
                 runner.require_pool()?;
                 let since_ms = *failing_since_ms.get_or_insert_with(clock::steady_ms);
-                std::thread::sleep(Duration::from_millis(pause_ms));
+                let left_ms =
+                    self.deadline.end_ms().map_or(u64::MAX, |end_ms| end_ms.saturating_sub(clock::steady_ms()));
+                std::thread::sleep(Duration::from_millis(pause_ms.min(left_ms.saturating_add(1))));
                 pause_ms = (2 * pause_ms).min(PAUSE_MS[1]);
                 if self.deadline.is_over() && !self.allows_part || clock::steady_ms() > since_ms + UNAVAILABLE_MS_MAX {
                     return Err(ReplyError::from(ShardError::Unavailable(reason)).into());
                 }
             } else if is_building {
+                // The next round computes the deadline again.
                 self.deadline.reset();
                 failing_since_ms = None;
             }
@@ -196,9 +243,8 @@ impl Rounds<'_, '_> {
         };
         let (pending, mut answers): (Vec<_>, _) = (assignments.into_iter().map(send).collect(), Vec::new());
         if let Some(question) = own.map(question) {
-            let deadline = if self.allows_part { &Deadline::default() } else { self.deadline };
-            let answer = shard::answer(self.call, &question, runner, self.args, deadline)?;
-            answers.push((layout.myself, question, Ok(answer)));
+            let answer = self.own_answer(runner, &question)?;
+            answers.push((layout.myself, question, answer));
         }
         for (node, question, wait) in pending {
             let is_replaced = |now: &Layout| layout.shards.contains_key(&node) && !now.shards.contains_key(&node);
@@ -217,6 +263,27 @@ impl Rounds<'_, '_> {
         Ok(answers)
     }
 
+    fn own_answer(
+        &self,
+        runner: &mut Runner<'_, '_>,
+        question: &Question,
+    ) -> Result<Result<ShardAnswer, ShardError>, Stop> {
+        if !self.allows_part {
+            return shard::answer(self.call, question, runner, self.args, self.deadline).map(Ok);
+        }
+        let deadline = Deadline::default();
+        if let TimeLimit::Own(timeout_ms) | TimeLimit::Default(timeout_ms) = self.limit {
+            let earliest_ms = clock::steady_ms() + timeout_ms.min(LATE_PART_MS);
+            deadline.end_at(self.call.deadline_ms(runner.engine, self.limit).max(Some(earliest_ms)));
+        }
+        match shard::answer(self.call, question, runner, self.args, &deadline) {
+            Err(Stop::Interrupted) if deadline.is_over() && !runner.must_stop() => {
+                Ok(Err(ShardError::Unavailable("This node has not found its part in time".into())))
+            }
+            outcome => outcome.map(Ok),
+        }
+    }
+
     /// Called if a node has another version of the definition. Fails with [`Stop::Outdated`] if a newer one exists.
     /// Otherwise updates the node, and returns a reason for the next round.
     fn sync_definition_with(&mut self, runner: &Runner<'_, '_>, node: NodeId) -> Result<String, Stop> {
@@ -228,12 +295,14 @@ impl Rounds<'_, '_> {
             return Err(Stop::Outdated);
         }
         runner.require_pool()?;
-        let reports = exchange::fetch(engine, [node], self.known);
+        let deadline = self.deadline;
+        let must_stop = &|| (runner.is_cancelled)() || deadline.is_over();
+        let reports = exchange::fetch(engine, [node], self.known, must_stop);
         *self.known = Cow::Owned(exchange::newest(self.known, &reports));
         if self.known.version(name) != version {
             return Err(Stop::Outdated);
         }
-        match exchange::update(engine, &reports, self.known).remove(&node) {
+        match exchange::update_until(engine, &reports, self.known, must_stop).remove(&node) {
             Some(Err(ShardError::Failed(error))) => Err(error.into()),
             _ => Ok(format!("The node {} has an older definition of the index", node.as_str())),
         }

@@ -4,13 +4,14 @@
 
 mod change;
 mod coordinator;
+mod flush;
 mod messages;
 mod shard;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
 
 pub(super) use self::change::change_on_all_shards;
-pub(super) use self::coordinator::{collect_series_parts, coordinate, known_definitions};
+pub(super) use self::coordinator::{collect_series_parts, coordinate, known_definitions, needed_nodes};
 pub use self::shard::{
     shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
     shards_refresh,

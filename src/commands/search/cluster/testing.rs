@@ -3,7 +3,7 @@
 use cairn_search::{Definition, Definitions, NamedDefinition};
 
 use super::messages::{Question, ShardAnswer};
-use crate::commands::search::call::Call;
+use crate::commands::search::call::{Arrival, Call};
 use crate::commands::search::info::State;
 use crate::commands::search::selection::Settings;
 use crate::commands::search::task::{Kind, Task};
@@ -22,6 +22,7 @@ fn call() -> Call {
         reads_replicas: false,
         touches_keys: true,
         reply_bytes_max: 0,
+        arrival: Arrival::now(&[]),
     }
 }
 

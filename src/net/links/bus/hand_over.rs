@@ -14,6 +14,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::manual_failover::HandoverRequest;
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
+use crate::net::links::own_password;
 use crate::replication::replica::auth_words;
 use crate::resp::write_command;
 
@@ -69,7 +70,9 @@ async fn send_commands(engine: &Engine, replica: &NodeAddress, commands: &[&[&st
     let failed = |error: std::io::Error| error.to_string();
     let socket = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
     let tls = engine.tls.connector(config.tls_replication).map_err(failed)?;
-    let mut replies = BufReader::new(tls.connect(&replica.ip, socket).await.map_err(failed)?).lines();
+    let mut socket = BufReader::new(tls.connect(&replica.ip, socket).await.map_err(failed)?);
+    own_password::log_in(engine, (&replica.ip, replica.port), &mut socket).await.map_err(failed)?;
+    let mut replies = socket.lines();
     let mut errors = Vec::new();
     for request in requests {
         replies.get_mut().write_all(&request).await.map_err(failed)?;

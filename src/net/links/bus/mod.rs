@@ -76,7 +76,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     let (tasks, received) = mpsc::unbounded_channel();
     let mover = Arc::new(Mover::new(engine.clone()));
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
-    engine.indexes.shards.links.get_or_init(|| Box::new(PooledLinks::default()));
+    engine.indexes.shards.links.get_or_init(|| Box::new(PooledLinks::new(engine)));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
         role::follow(engine, address, Origin::OtherShard);
