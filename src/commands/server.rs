@@ -8,6 +8,7 @@ pub(super) mod debug_data;
 pub(super) mod hot_keys;
 pub(super) mod info;
 pub(super) mod info_extras;
+mod info_search;
 pub(super) mod latency;
 pub(super) mod lolwut;
 pub(super) mod memory;

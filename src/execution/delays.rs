@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use super::dispatch::{BatchRunner, NotRun};
+use super::index_waits;
 use super::queue;
 use super::redirect;
 use super::registry::Command;
@@ -40,6 +41,8 @@ pub enum DelayReason {
     EarlierInput,
     /// The reply to the request does not fit into the memory now, or the cluster bus has no room for its message.
     OutputFull { delay_ms: u64 },
+    /// The request waits for the build of an index, or pauses between two of its steps. In all, this can take minutes.
+    LongWork { delay_ms: u64 },
     /// The client has many unsent replies, and there is no memory for more.
     UnreadReplies,
     /// The other clients of the worker must run first. Only used if there are several workers, or during a slot import.
@@ -73,10 +76,14 @@ impl BatchRunner<'_> {
         {
             return Some(DelayReason::Pause { deadline_ms });
         }
-        if (request.command.has(PUBLISHES | RUNS_QUEUE | RUNS_SCRIPT) || self.worker.writes_have_events())
-            && self.would_overtake(session, request)
-        {
-            return Some(DelayReason::EarlierInput);
+        if request.command.has(PUBLISHES | RUNS_QUEUE | RUNS_SCRIPT) || self.worker.writes_have_events() {
+            if self.engine.indexes.may_have_stale_slots()
+                && index_waits::needs_unbuilt_index(self.worker, session, request)
+            {
+                return Some(index_waits::BUILD);
+            } else if self.would_overtake(session, request) {
+                return Some(DelayReason::EarlierInput);
+            }
         }
         if session.reply_wait.is_some() && reply_memory::must_wait(self.engine, session) {
             return Some(reply_memory::RETRY);

@@ -16,7 +16,7 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::ALLOW_BUSY;
 use super::statistics::{self, Traffic};
-use super::{blocking, effects, key_events, reply_memory};
+use super::{blocking, effects, index_waits, key_events, reply_memory};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
@@ -97,6 +97,8 @@ impl<'e> BatchRunner<'e> {
         if missed_slot {
             if reply_memory::is_waiting(session) {
                 return Err(NotRun::Delayed(reply_memory::RETRY));
+            } else if index_waits::take_next_step(session) {
+                return Err(NotRun::Delayed(index_waits::NEXT_STEP));
             }
             session.reserve_slots(&self.worker.engine).reserve_all_slots();
             return Err(NotRun::Delayed(SLOTS_BUSY));

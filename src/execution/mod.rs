@@ -18,6 +18,7 @@ mod dispatch_tests;
 pub mod effects;
 mod execute;
 pub mod import_checks;
+mod index_waits;
 pub mod key_events;
 pub mod keys;
 pub mod linked_slots;

@@ -6,6 +6,7 @@
 use super::context::{CommandResult, Cx, Handler};
 use super::keys::{KeyRefs, KeySpec};
 use crate::config::modules::{self, Module};
+use crate::engine::Worker;
 use crate::resp::ReplyError;
 
 /// Bits of `CommandSpec::flags`.
@@ -268,6 +269,9 @@ pub type KeyFinder = fn(args: &[&[u8]], out: &mut KeyRefs);
 /// Returns true if a call accesses other keys than those in its arguments.
 pub type NeedsAllSlots = fn(args: &[&[u8]]) -> bool;
 
+/// Returns true if a call needs an index that is being built.
+pub type WaitsForIndex = fn(worker: &Worker, args: &[&[u8]]) -> bool;
+
 /// One row of the command table. `arity` is the number of arguments, including the names of command and subcommand. A
 /// negative arity is a minimum: -2 means two or more.
 #[derive(Clone, Copy)]
@@ -289,6 +293,8 @@ pub struct CommandSpec {
     pub key_finder: Option<KeyFinder>,
     /// Decides from the arguments if a call needs all slots. Not needed with `ALL_SLOTS`.
     pub needs_all_slots: Option<NeedsAllSlots>,
+    /// A transaction with this command does not begin while this function returns true.
+    pub waits_for_index: Option<WaitsForIndex>,
     pub tips: &'static [&'static str],
     /// Pairs of a version and what changed in it, oldest first.
     pub history: &'static [(&'static str, &'static str)],
@@ -323,6 +329,7 @@ impl CommandSpec {
             keys: &[],
             key_finder: None,
             needs_all_slots: None,
+            waits_for_index: None,
             tips: &[],
             history: &[],
             deprecated: None,
@@ -358,6 +365,10 @@ impl CommandSpec {
 
     pub const fn needs_all_slots_if(self, needs_all_slots: NeedsAllSlots) -> Self {
         CommandSpec { needs_all_slots: Some(needs_all_slots), ..self }
+    }
+
+    pub const fn waits_for_index_if(self, waits: WaitsForIndex) -> Self {
+        CommandSpec { waits_for_index: Some(waits), ..self }
     }
 
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {

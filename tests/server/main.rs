@@ -61,6 +61,7 @@ mod restart;
 mod scan;
 mod scripts;
 mod search;
+mod search_builds;
 mod search_cluster;
 mod search_history;
 mod search_rights;

@@ -1,13 +1,13 @@
 //! The handlers of queries. A query begins on the worker. If it is not done soon, it begins again in a pool.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_search::{NamedDefinition, Warnings};
+use cairn_search::Warnings;
 
 use super::cluster::{coordinate, needed_nodes};
 use super::matches::{self, Stop};
+use super::readiness::{serving_index, with_definition_of};
 use super::scan::{Scan, WORKER_BYTES_MAX};
 use super::selection::{Selection, Settings};
 use super::task::{Kind, Task};
@@ -90,9 +90,10 @@ pub(super) fn answer(
         let index = catalog.indexes.find(args[1]).ok_or(NO_INDEX)?;
         // The catalog changes before the live index does. So use the definition of the live index.
         let live = runner.engine.indexes.find(&index.name).ok_or(NO_INDEX)?;
-        let is_changing = !Arc::ptr_eq(live.definition(), &index.definition);
-        let changing = is_changing.then(|| NamedDefinition { definition: live.definition().clone(), ..index.clone() });
-        let index = changing.as_ref().unwrap_or(index);
+        let changing = with_definition_of(&live, index);
+        let live = serving_index(live, changing.as_ref().unwrap_or(index), (kind, args), call.settings);
+        let served = with_definition_of(&live, index);
+        let index = served.as_ref().unwrap_or(index);
         let task = Task::parse(kind, args, call.settings, index)?;
         runner.leave_worker_if(task.reads_dictionaries())?;
         match Scan::run(call, runner, &live, task.selection(), &deadline, None, |scan, access| {

@@ -9,7 +9,9 @@ use cairn_search::{Change, Definition, DefinitionError, Definitions, Dictionary,
 use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
 use super::matches::index_own_writes;
-use super::purge::{NO_PERMISSION_FOR_KEY, may_have_keys, prepare_removal, protect_kept_keys, remove_keys};
+use super::purge::{
+    NO_PERMISSION_FOR_KEY, may_have_keys, prepare_removal, protect_kept_keys, remove_first_keys, remove_keys,
+};
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::{clock, random};
@@ -19,7 +21,7 @@ use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::types::features::Feature;
 
-/// Each write of a key tests the prefixes of all indexes, and each change of a definition saves all definitions.
+/// Each change of a definition saves all definitions.
 const INDEXES_MAX: usize = 10_000;
 /// Limit for the words of a dictionary, and for the synonyms of an index. Each change saves all of them.
 const WORDS_MAX: usize = 1_000_000;
@@ -114,6 +116,11 @@ fn run(
     }
     let catalog = engine.catalog.current();
     let plan = make_plan(&planner, &catalog.indexes, args)?;
+    if let Some(name) = plan.purged.as_ref().filter(|_| !plan.is_expiry)
+        && remove_first_keys(cx, args, name)?
+    {
+        return Ok(());
+    }
     plan.write_reply(&mut cx.reply);
     if !plan.changes.is_empty() {
         // A new index must not take the earlier writes of a transaction for writes after its creation.

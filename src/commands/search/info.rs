@@ -6,6 +6,7 @@ use super::NO_INDEX;
 use super::call::{Call, Runner, run_on_worker_or_pool};
 use super::cluster::known_definitions;
 use super::matches::Stop;
+use super::sizes::{Figure, Sizes};
 use crate::engine::Engine;
 use crate::engine::search::exchange;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
@@ -89,7 +90,9 @@ impl State {
         let too_large = live.too_large().map(|(key, bytes)| {
             [key, format!("The document needs at least {} MB of free memory", bytes.div_ceil(1 << 20)).into_bytes()]
         });
-        let (documents, memory_bytes) = (statistics.documents as u64, statistics.memory_bytes as u64);
+        let of_previous = live.previous().map(|previous| previous.statistics().documents);
+        let (documents, memory_bytes) =
+            (of_previous.unwrap_or(statistics.documents) as u64, statistics.memory_bytes as u64);
         State {
             documents,
             memory_bytes,
@@ -204,12 +207,19 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let mut state = State::of_all_shards(runner, &index.name)?;
         // The error quotes a part of the value, so only users who may read the key get it.
         state.last_failure.take_if(|[key, _]| !call.may_read(key));
-        write_info(reply, &index.name, &index.definition, state);
+        let sizes = Sizes::of_all_shards(runner, &index.name)?;
+        write_info(reply, &index.name, &index.definition, (state, &sizes), call.settings.cursors_max);
         Ok(())
     })
 }
 
-fn write_info(reply: &mut ReplyWriter<'_>, name: &[u8], definition: &Definition, state: State) {
+fn write_info(
+    reply: &mut ReplyWriter<'_>,
+    name: &[u8],
+    definition: &Definition,
+    (state, sizes): (State, &Sizes),
+    cursors_max: usize,
+) {
     Map::write(reply, |map| {
         map.text("index_name", name);
         write_list(map.entry("index_options"), index_options(definition).map(str::as_bytes));
@@ -217,7 +227,8 @@ fn write_info(reply: &mut ReplyWriter<'_>, name: &[u8], definition: &Definition,
         let attributes = map.entry("attributes");
         attributes.array(definition.fields.len());
         definition.fields.iter().for_each(|field| write_field(attributes, field));
-        write_state(map, state);
+        write_sizes(map, &state, sizes);
+        write_state(map, state, sizes, cursors_max);
         if let Some(words) = &definition.stop_words {
             write_list(map.entry("stopwords_list"), words.iter().map(Vec::as_slice));
         }
@@ -304,12 +315,52 @@ fn write_vector_options(map: &mut Map<'_, '_>, options: &VectorOptions) {
     }
 }
 
-fn write_state(map: &mut Map<'_, '_>, state: State) {
+fn write_sizes(map: &mut Map<'_, '_>, state: &State, sizes: &Sizes) {
+    let write_megabytes = |map: &mut Map<'_, '_>, figures: &[(&str, Figure)]| {
+        figures.iter().for_each(|(name, figure)| map.entry(name).double(sizes.get(*figure) as f64 / BYTES_PER_MB));
+    };
+    let (records, positions) = (sizes.get(Figure::Records), sizes.get(Figure::Positions));
     map.entry("num_docs").unsigned(state.documents);
+    map.entry("max_doc_id").unsigned(sizes.get(Figure::LastId));
+    map.entry("num_terms").unsigned(sizes.get(Figure::Terms));
+    map.entry("num_records").unsigned(records);
+    write_megabytes(map, &[("inverted_sz_mb", Figure::PostingBytes), ("vector_index_sz_mb", Figure::VectorBytes)]);
+    map.entry("total_inverted_index_blocks").unsigned(sizes.get(Figure::Segments));
+    write_megabytes(
+        map,
+        &[
+            ("offset_vectors_sz_mb", Figure::PositionBytes),
+            ("doc_table_size_mb", Figure::DocumentBytes),
+            ("sortable_values_size_mb", Figure::SortableBytes),
+            ("key_table_size_mb", Figure::KeyBytes),
+            ("tag_overhead_sz_mb", Figure::TagBytes),
+            ("text_overhead_sz_mb", Figure::DictionaryBytes),
+        ],
+    );
     map.entry("total_index_memory_sz_mb").double(state.memory_bytes as f64 / BYTES_PER_MB);
+    for (name, sum, count) in [
+        ("records_per_doc_avg", records, state.documents),
+        ("bytes_per_record_avg", sizes.get(Figure::PostingBytes), records),
+        ("offsets_per_term_avg", positions, records),
+        ("offset_bits_per_record_avg", sizes.get(Figure::PositionBytes).saturating_mul(8), positions),
+    ] {
+        map.entry(name).double(if count == 0 { 0.0 } else { sum as f64 / count as f64 });
+    }
+}
+
+fn write_state(map: &mut Map<'_, '_>, state: State, sizes: &Sizes, cursors_max: usize) {
     map.entry("hash_indexing_failures").unsigned(state.failure_count);
+    map.entry("total_indexing_time").double(sizes.get(Figure::JobNanos) as f64 / 1e6);
     map.entry("indexing").integer((state.progress < 1.0 && !state.lacks_memory).into());
     map.entry("percent_indexed").double(state.progress);
+    map.entry("number_of_uses").unsigned(sizes.get(Figure::Queries));
+    Map::write(map.entry("cursor_stats"), |map| {
+        // Only the cursors that wait for a read are known.
+        map.entry("global_idle").unsigned(sizes.get(Figure::AllCursors));
+        map.entry("global_total").unsigned(sizes.get(Figure::AllCursors));
+        map.entry("index_capacity").unsigned(cursors_max as u64);
+        map.entry("index_total").unsigned(sizes.get(Figure::Cursors));
+    });
     Map::write(map.entry("Index Errors"), |map| {
         map.entry("indexing failures").unsigned(state.failure_count);
         let [key, reason] = state.last_failure.unwrap_or_else(|| [b"N/A".to_vec(), b"N/A".to_vec()]);

@@ -80,20 +80,19 @@ pub(super) fn wait_until_complete(
     access: &mut SlotAccess<'_, '_>,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<(), Stop> {
-    let hasher = engine.keyspace.hasher();
     if engine.slots.has_refused() {
         return Err(REFUSED_SLOTS.into());
     }
     while !live.is_complete() {
         match access {
             _ if live.lacks_room() && !live.is_closed() => return Err(NO_ROOM.into()),
-            SlotAccess::Command(_) => return live.refresh_all(access, hasher)?.then_some(()).ok_or(NO_ROOM.into()),
+            SlotAccess::Command(_) => return live.refresh_all(access)?.then_some(()).ok_or(NO_ROOM.into()),
             SlotAccess::Until(..) => return Err(Stop::Interrupted),
             SlotAccess::Waiting(_) if live.is_closed() => return Err(Stop::Outdated),
             SlotAccess::Waiting(_) if is_cancelled() => return Err(Stop::Interrupted),
             SlotAccess::Waiting(_) => {}
         }
-        if !live.refresh_next(access, hasher)? {
+        if !live.refresh_next(access)? {
             std::thread::sleep(Duration::from_micros(200));
         }
     }
@@ -123,20 +122,25 @@ pub(super) fn keys_up_to(cx: &mut Cx<'_>, live: &Arc<LiveIndex>, last_id: u64) -
     let mut access = SlotAccess::Command(&mut cx.keyspace.slots);
     let query = Query::parse(b"*", live.definition(), &QueryOptions::default())?;
     let options = SearchOptions { order: Order::Age, count: 0, scorer: None, filter: None, must_stop: never };
-    let of_documents = wait_until_complete(engine, live, &mut access, never).and_then(|()| {
+    let mut read_documents = || {
+        wait_until_complete(engine, live, &mut access, never)?;
         remove_expired(engine, live, &mut access, clock::unix_ms(), never)?;
         let snapshot = live.snapshot();
         let matches = snapshot.matches(&query, &options)?;
         Ok(matches.iter().filter(|found| found.id() <= last_id).map(|found| found.key().to_vec()).collect())
-    });
-    let mut keys: Vec<Vec<u8>> = match of_documents {
-        Ok(keys) => keys,
+    };
+    // A scan of the keys is quicker than a build, but only documents have ids.
+    let prefers_scan = !live.is_complete() && last_id == u64::MAX && !engine.slots.has_refused();
+    let mut keys: Vec<Vec<u8>> = match (!prefers_scan).then(&mut read_documents) {
+        Some(Ok(keys)) => keys,
+        Some(Err(Stop::Failed(error))) if error.code() != "OOM" => return Err(error),
         // An index that lacks memory must still be able to go with its keys.
-        Err(Stop::Failed(error)) if error.code() == "OOM" => {
+        Some(Err(Stop::Failed(_))) | None => {
             live.scan_keys(engine, last_id, &mut access).expect("the command holds all slots")
         }
-        Err(Stop::Failed(error)) => return Err(error),
-        Err(Stop::Interrupted | Stop::Outdated) => unreachable!("the command holds all slots, and has no time limit"),
+        Some(Err(Stop::Interrupted | Stop::Outdated)) => {
+            unreachable!("the command holds all slots, and has no time limit")
+        }
     };
     let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
     keys.retain(|key| !hidden.contains(SlotId::of_key(key)));

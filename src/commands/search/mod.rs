@@ -21,10 +21,12 @@ mod info;
 mod instant;
 mod matches;
 mod purge;
+mod readiness;
 mod request;
 mod scan;
 mod selection;
 mod series;
+mod sizes;
 mod spelling;
 mod suggestions;
 mod task;
@@ -38,7 +40,7 @@ pub use call::{aggregate, hybrid, search, spell_check, tag_values};
 pub use cluster::testing::read_as_each_message;
 pub use cluster::{
     shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
-    shards_refresh,
+    shard_sizes, shards_refresh,
 };
 pub use config::{config_get, config_help, config_set};
 pub use cursor::{cursor_del, cursor_gc, cursor_read};
@@ -50,6 +52,7 @@ pub use define::{
 pub use deprecated::{document_add, document_del, document_get, documents_get, synonyms_add};
 pub use explain::{explain, explain_cli, profile};
 pub use info::{dictionary_dump, info, list, synonyms_dump};
+pub use readiness::{aggregate_waits, hybrid_waits, index_waits, search_waits, spell_check_waits, tag_values_waits};
 pub use series::{series_keys, series_newest, series_range, series_reverse_range};
 pub use suggestions::{suggestion_add, suggestion_del, suggestion_get, suggestion_len};
 pub use temporary::{expire, remove_idle_indexes};

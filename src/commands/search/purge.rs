@@ -1,4 +1,4 @@
-//! Removes the keys of an index together with its definition.
+//! Removes the keys of an index together with its definition. Of a large index, most keys go earlier, in short steps.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -9,9 +9,11 @@ use super::define::Keys;
 use super::matches::keys_up_to;
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::WRITE;
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::{Effect, del_effect_bytes};
+use crate::engine::search::SlotAccess;
 use crate::execution::Cx;
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::effects::reserve_log_space;
@@ -29,6 +31,10 @@ const MAY_BE_OLD: ReplyError = ReplyError::new(
 /// [`may_have_keys`] reads at most this many keys, because its caller holds all slots.
 const SEARCHED_KEYS_MAX: usize = 50_000;
 
+/// The first step of a removal takes this many keys. Each further step takes one more, so that writers cannot keep up.
+const KEYS_PER_STEP: usize = 1024;
+const EXPIRY_ROUNDS_PER_STEP: usize = 16;
+
 /// Returns false if no key has a prefix of the index. The command must hold all slots.
 pub(super) fn may_have_keys(cx: &mut Cx<'_>, definition: &Definition) -> bool {
     let (keyspace, mut count, mut is_found) = (&cx.engine().keyspace, 0, false);
@@ -43,6 +49,43 @@ pub(super) fn may_have_keys(cx: &mut Cx<'_>, definition: &Definition) -> bool {
         }
         is_found
     })
+}
+
+/// If an index has too many keys for one step, removes some and returns true. The handler must then return, and the
+/// request runs again. Takes no step if the removal could still be refused because of a later key.
+pub(super) fn remove_first_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> Result<bool, ReplyError> {
+    require_indexed_keys(cx)?;
+    let (engine, count) = (cx.engine(), KEYS_PER_STEP + cx.step_count());
+    let live = engine.indexes.find(name).ok_or(NO_INDEX)?;
+    let may_write_all = AllowedKeys::of_call(cx.session, cx.command, args, WRITE)
+        .is_none_or(|allowed| live.definition().prefixes.iter().all(|it| allowed.contains_all_with(it, WRITE)));
+    if !cx.can_use_pool() || !may_write_all || !live.may_delete_all() || engine.slots.has_refused() {
+        return Ok(false);
+    } else if live.is_building() {
+        cx.continue_later();
+        return Ok(true);
+    }
+    // If a field has expired, its key may no longer belong to the index.
+    let (access, now_ms) = (&mut SlotAccess::Command(&mut cx.keyspace.slots), clock::unix_ms());
+    if (0..EXPIRY_ROUNDS_PER_STEP).all(|_| live.update_expired(now_ms, access, engine.keyspace.hasher()) == Ok(true)) {
+        cx.continue_later();
+        return Ok(true);
+    }
+    let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
+    let keys = live.some_keys(count, &hidden);
+    if keys.len() < count || !live.is_complete() {
+        return Ok(false);
+    }
+    reserve_for_removal(cx, args, &keys)?;
+    remove_keys(cx, &keys);
+    cx.continue_later();
+    Ok(true)
+}
+
+fn reserve_for_removal(cx: &mut Cx<'_>, args: &[&[u8]], keys: &[Vec<u8>]) -> Result<(), ReplyError> {
+    reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
+    cx.keyspace.effect = Effect::Commands(Vec::new());
+    Ok(())
 }
 
 /// Returns the keys of the documents up to an id, and reserves the log space for [`remove_keys`]. Fails if the user may
@@ -67,8 +110,7 @@ pub(super) fn prepare_removal(
     if allowed.is_some_and(|allowed| !keys.iter().all(|key| allowed.contains(key, WRITE))) {
         return Err(NO_PERMISSION_FOR_KEY);
     }
-    reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
-    cx.keyspace.effect = Effect::Commands(Vec::new());
+    reserve_for_removal(cx, args, &keys)?;
     Ok(keys)
 }
 

@@ -142,8 +142,8 @@ impl Scan<'_> {
         if snapshot.has_truncated_pattern() {
             deadline.note_truncated_pattern();
         }
-        live.query_count.add(1);
-        live.query_nanos.add(clock::raw_ticks().nanos_since(started));
+        live.usage.query_count.add(1);
+        live.usage.query_nanos.add(clock::raw_ticks().nanos_since(started));
         Ok(result)
     }
 

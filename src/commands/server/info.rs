@@ -38,6 +38,7 @@ const REFUSED_SLOTS_SHOWN_MAX: usize = 32;
 enum Shown {
     ByDefault,
     WithAll,
+    WithEverything,
     OnlyByName,
 }
 
@@ -65,6 +66,7 @@ static SECTIONS: &[Section] = &[
     section("cpu", Shown::ByDefault, cpu),
     section("hotkeys", Shown::ByDefault, info_extras::hot_keys),
     Section { name: "modules", alias: Some("module_list"), shown: Shown::ByDefault, write: modules },
+    Section { name: "search", alias: Some("modules"), shown: Shown::WithEverything, write: super::info_search::search },
     section("commandstats", Shown::WithAll, command_stats),
     section("errorstats", Shown::ByDefault, error_stats),
     section("latencystats", Shown::WithAll, latency_stats),
@@ -93,7 +95,11 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn is_requested(section: &Section, requested: &[&[u8]]) -> bool {
     let is_named = |name: &str| requested.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let is_all = (is_named("all") || is_named("everything")) && section.shown != Shown::OnlyByName;
+    let is_all = match section.shown {
+        Shown::ByDefault | Shown::WithAll => is_named("all") || is_named("everything"),
+        Shown::WithEverything => is_named("everything"),
+        Shown::OnlyByName => false,
+    };
     let is_default = requested.is_empty() || is_named("default");
     is_all
         || is_default && section.shown == Shown::ByDefault
@@ -684,7 +690,7 @@ fn modules(cx: &mut Cx<'_>, text: &mut InfoText) {
         let (name, progress, statistics) =
             (item(&String::from_utf8_lossy(&index.name)).to_string(), index.progress(), index.statistics());
         let (documents, memory, failures) = (statistics.documents, statistics.memory_bytes, index.failures().count);
-        let (queries, usec) = (index.query_count.get(), index.query_nanos.get() / 1000);
+        let (queries, usec) = (index.usage.query_count.get(), index.usage.query_nanos.get() / 1000);
         let out_of_memory = u8::from(index.lacks_room() || index.too_large().is_some());
         text.field(
             &format!("search_index{number}"),

@@ -155,9 +155,15 @@ pub static ROWS: &[CommandSpec] = &[
                 "Returns the part of this shard for a query.",
                 "O(N), N: matches",
             ),
+            of_shard("sizes", 3, NO_MULTI, search::shard_sizes).doc(
+                "2.0.0",
+                "Returns the counts and sizes of an index on this shard.",
+                "O(N), N: terms",
+            ),
         ]),
     adding("ft.add"),
     row("ft.aggregate", -3, READONLY | SCANS_SLOTS, search::aggregate)
+        .waits_for_index_if(search::aggregate_waits)
         .doc("1.1.0", "Groups, transforms and sorts the documents that match a query.", "O(N), N: matches")
         .args(&[
             INDEX,
@@ -259,6 +265,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the fields of a document.", "O(N), N: fields")
         .deprecated("2.0.0", "`HGETALL`"),
     row("ft.hybrid", -4, READONLY | SCANS_SLOTS, search::hybrid)
+        .waits_for_index_if(search::hybrid_waits)
         .doc("8.4.0", "Combines the best hits of a text query with the nearest vectors.", "O(N), N: matches")
         .args(&[
             INDEX,
@@ -276,6 +283,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the fields of several documents.", "O(N), N: fields")
         .deprecated("2.0.0", "`HGETALL`"),
     row("ft.profile", -5, READONLY | SCANS_SLOTS, search::profile)
+        .waits_for_index_if(search::index_waits)
         .doc("2.2.0", "Runs a query, and also returns its time and its plan.", "O(N), N: matches")
         .args(&[
             INDEX,
@@ -286,6 +294,7 @@ pub static ROWS: &[CommandSpec] = &[
         ]),
     adding("ft.safeadd"),
     row("ft.search", -3, READONLY | SCANS_SLOTS, search::search)
+        .waits_for_index_if(search::search_waits)
         .doc("1.0.0", "Counts the documents that match a query, and returns the first ones.", "O(N), N: matches")
         .args(&[
             INDEX,
@@ -306,6 +315,7 @@ pub static ROWS: &[CommandSpec] = &[
             string("option").optional().multiple(),
         ]),
     only_search("ft.spellcheck", -3, READONLY | SCANS_SLOTS, search::spell_check)
+        .waits_for_index_if(search::spell_check_waits)
         .doc("1.4.0", "Suggests words for those of a query that no document has.", "O(N), N: words of the index")
         .args(QUERY),
     row("ft.sugadd", -4, WRITE | DENYOOM, search::suggestion_add)
@@ -347,6 +357,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.2.0", "Adds words to a group of synonyms.", "O(N), N: all synonyms")
         .args(&[INDEX, string("group"), word("skip", "SKIPINITIALSCAN").optional(), string("word").multiple()]),
     in_categories(RISKY, row("ft.tagvals", 3, READONLY | SCANS_SLOTS, search::tag_values))
+        .waits_for_index_if(search::tag_values_waits)
         .doc("1.0.0", "Returns the different tags in a field.", "O(N), N: documents")
         .args(&[INDEX, string("field")]),
     only_search("search.clusterrefresh", -1, READONLY, search::shards_refresh).doc(

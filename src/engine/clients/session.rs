@@ -222,6 +222,8 @@ pub struct Session {
     pub has_writes_in_exec: bool,
     /// The latest wait for the memory of a reply.
     pub(crate) reply_wait: Option<ReplyWait>,
+    /// The latest request that has run in several steps.
+    pub(crate) steps: Option<Steps>,
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
     /// The large buffer that contains the running requests. A key can keep this buffer as its string.
@@ -230,6 +232,16 @@ pub struct Session {
     pub accepts_attachments: bool,
     /// The large strings of the replies that the connection has not taken yet.
     pub attachments: Attachments,
+}
+
+/// The progress of a request that runs in several steps.
+#[derive(Clone, Copy)]
+pub(crate) struct Steps {
+    /// Number of commands that the client has run before this request.
+    pub(crate) command_count: u64,
+    pub(crate) count: usize,
+    /// True if the running step has asked for another one.
+    pub(crate) has_next: bool,
 }
 
 /// The wait of one request for the memory of its reply.
@@ -310,6 +322,7 @@ impl Session {
             may_overtake: false,
             has_writes_in_exec: false,
             reply_wait: None,
+            steps: None,
             redacted: Vec::new(),
             shared_input: None,
             accepts_attachments: false,

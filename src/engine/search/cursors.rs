@@ -83,6 +83,12 @@ impl Drop for CursorMemory {
 }
 
 impl Cursors {
+    /// Returns the number of the waiting cursors of an index, and of all indexes.
+    pub fn counts(&self, index: &[u8]) -> (usize, usize) {
+        let all = self.all.lock();
+        (all.values().filter(|(_, cursor)| cursor.index == index).count(), all.len())
+    }
+
     pub fn lease(&self, budget: &Arc<Budget>, bytes: u64) -> Result<CursorMemory, NoRoom> {
         if self.total_bytes.load(Ordering::Relaxed) + bytes > budget.capacity_bytes() / 2 {
             return Err(NoRoom::ForCursors);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use arc_swap::ArcSwapOption;
 use cairn_search::{
     Backlog, Definition, Index, NamedDefinition, Pressure, RowError, Snapshot, Statistics, TextSettings, Version,
     WorkBudget,
@@ -11,9 +12,11 @@ use parking_lot::Mutex;
 
 use super::graphs::Graphs;
 use super::new_keys::NewKeys;
+use super::previous::PreviousMemory;
+use super::refresh::KEYS_PER_LOCK;
 use super::room::{Growth, Room};
 use super::rows::read_row;
-use super::stale_slots::StaleSlots;
+use super::stale_slots::{GROUP_COUNT, Group, Groups, StaleSlots};
 use super::{Host, SlotAccess, SlotBusy};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -24,13 +27,8 @@ use crate::engine::Engine;
 use crate::engine::persistence_state::restriction;
 use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::indexer::ChangedKeys;
 use crate::store::{DbRef, EntryRef};
 
-/// A refresh unlocks its slot after this many keys.
-const KEYS_PER_LOCK: usize = 64;
-/// It also unlocks its slot, and checks the room again, after keys with this many bytes.
-const BYTES_PER_LOCK: usize = 256 << 10;
 /// Each index copies a row. For a row of this size, it first checks the room.
 const LARGE_ROW_BYTES: usize = 4 << 10;
 /// After this time, a job lets the jobs of other indexes run.
@@ -50,7 +48,11 @@ pub struct LiveIndex {
     pub name: Vec<u8>,
     pub(super) index: Index,
     pub(super) graphs: Graphs,
-    stale: StaleSlots,
+    pub(super) stale: StaleSlots,
+    /// For each group of slots, those in which the index has ever had a document.
+    used_slots: Box<[AtomicU64; GROUP_COUNT]>,
+    pub(super) previous: ArcSwapOption<LiveIndex>,
+    pub(super) memory_as_previous: Mutex<Option<PreviousMemory>>,
     /// Only for an index with SKIPINITIALSCAN. After FT.ALTER, the next index has the same.
     new_keys: Option<Arc<NewKeys>>,
     /// The number of slots that were stale at first.
@@ -62,18 +64,35 @@ pub struct LiveIndex {
     is_rebuilding: AtomicBool,
     is_closed: AtomicBool,
     stale_mark_count: AtomicU64,
-    /// For a temporary index, the steady time of the last query or new document.
-    last_use_ms: AtomicU64,
     /// True while a thread tries to remove this temporary index on all shards.
     pub is_being_removed: AtomicBool,
     /// The ballot of the last attempt to remove this temporary index, and the id of its last document at that time.
     expiry: Mutex<Option<(Version, u64)>>,
     failures: Mutex<Failures>,
-    /// The number of finished queries on this node, and their time.
-    pub query_count: SharedCounter,
-    pub query_nanos: SharedCounter,
+    pub usage: Arc<Usage>,
+    pub term_count: Mutex<Option<TermCount>>,
     jobs: Mutex<Jobs>,
     pub(super) host: Arc<Host>,
+}
+
+/// The use of an index on this node. After FT.ALTER, the next index has the same.
+#[derive(Default)]
+pub struct Usage {
+    /// For a temporary index, the steady time of the last query or new document.
+    last_use_ms: AtomicU64,
+    /// The number of finished queries, and their time.
+    pub query_count: SharedCounter,
+    pub query_nanos: SharedCounter,
+    /// The time of the background jobs.
+    pub job_nanos: SharedCounter,
+}
+
+/// The last count of the different terms.
+#[derive(Clone, Copy)]
+pub struct TermCount {
+    pub count: usize,
+    /// The steady time until which FT.INFO does not count again.
+    pub valid_until_ms: u64,
 }
 
 /// The keys that could not be indexed.
@@ -84,7 +103,7 @@ pub struct Failures {
 }
 
 /// The index has no room for a document.
-struct NoRoom;
+pub(super) struct NoRoom;
 
 #[derive(Default)]
 struct Jobs {
@@ -100,9 +119,11 @@ impl LiveIndex {
         config: &Config,
         host: Arc<Host>,
         (origin, replaced): (Origin, Option<&LiveIndex>),
-        slots_with_keys: impl Iterator<Item = SlotId>,
+        slots_with_keys: &Groups,
     ) -> LiveIndex {
-        let stale = StaleSlots::new(slots_with_keys);
+        let stale = StaleSlots::new(slots_with_keys, host.incomplete_count.clone());
+        let usage: Arc<Usage> = replaced.map(|replaced| replaced.usage.clone()).unwrap_or_default();
+        usage.last_use_ms.store(clock::steady_ms(), Ordering::Relaxed);
         let new_keys = find_new_keys(&named.definition, &host, origin, replaced);
         let (seed, budget) = (random::below(u64::MAX), host.memory.clone());
         let index = Index::with_budget(named.definition.clone(), host.thread_count, seed, budget).with_text_settings(
@@ -118,6 +139,9 @@ impl LiveIndex {
             index,
             first_stale_count: stale.count(),
             stale,
+            used_slots: Box::new([const { AtomicU64::new(0) }; GROUP_COUNT]),
+            previous: ArcSwapOption::empty(),
+            memory_as_previous: Mutex::default(),
             new_keys,
             room: Room::new(origin != Origin::Command && !host.unfit_file.contains(&named.name)),
             waits_for_memory: AtomicBool::new(false),
@@ -125,12 +149,11 @@ impl LiveIndex {
             is_rebuilding: AtomicBool::new(origin == Origin::Load),
             is_closed: AtomicBool::new(false),
             stale_mark_count: AtomicU64::new(0),
-            last_use_ms: AtomicU64::new(clock::steady_ms()),
             is_being_removed: AtomicBool::new(false),
             expiry: Mutex::default(),
             failures: Mutex::default(),
-            query_count: SharedCounter::default(),
-            query_nanos: SharedCounter::default(),
+            usage,
+            term_count: Mutex::default(),
             jobs: Mutex::default(),
             host,
         }
@@ -144,18 +167,29 @@ impl LiveIndex {
         self.index.statistics()
     }
 
+    /// Returns the id of the newest document.
+    pub fn last_id(&self) -> u64 {
+        self.index.last_id()
+    }
+
     pub fn failures(&self) -> Failures {
         self.failures.lock().clone()
     }
 
     /// Returns the share of the slots that are not stale, from 0 to 1.
     pub fn progress(&self) -> f64 {
-        let count = self.stale.count();
+        let count = usize::from(self.host.replaced.has_any()) + self.stale.count();
         1.0 - count as f64 / self.first_stale_count.max(count).max(1) as f64
     }
 
     pub fn is_complete(&self) -> bool {
-        self.stale.count() == 0
+        // In this order, because slots move from the first set to the second.
+        !self.host.replaced.has_any() && self.stale.count() == 0
+    }
+
+    /// Returns true if background jobs are making the index complete.
+    pub fn is_building(&self) -> bool {
+        !self.is_complete() && !self.lacks_room() && self.host.thread_count > 0
     }
 
     pub(super) fn is_rebuilding(&self) -> bool {
@@ -169,12 +203,12 @@ impl LiveIndex {
 
     /// Returns true if the index no longer follows the keys, because its definition was changed or removed.
     pub fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
+        self.is_closed.load(Ordering::SeqCst)
     }
 
     /// If this number has changed during a query, the query may have read a slot that the index did not match.
     pub fn stale_mark_count(&self) -> u64 {
-        self.stale_mark_count.load(Ordering::SeqCst)
+        self.stale_mark_count.load(Ordering::SeqCst) + self.host.replaced.mark_count()
     }
 
     /// Resets the idle time of a temporary index.
@@ -187,12 +221,12 @@ impl LiveIndex {
     #[inline]
     pub fn note_earlier_use(&self, idle_ms: u64) {
         if self.definition().is_temporary() {
-            self.last_use_ms.fetch_max(clock::steady_ms().saturating_sub(idle_ms), Ordering::Relaxed);
+            self.usage.last_use_ms.fetch_max(clock::steady_ms().saturating_sub(idle_ms), Ordering::Relaxed);
         }
     }
 
     pub fn idle_ms(&self) -> u64 {
-        clock::steady_ms().saturating_sub(self.last_use_ms.load(Ordering::Relaxed))
+        clock::steady_ms().saturating_sub(self.usage.last_use_ms.load(Ordering::Relaxed))
     }
 
     /// Returns true for a temporary index that has been idle on this node for its TEMPORARY seconds.
@@ -213,7 +247,8 @@ impl LiveIndex {
 
     /// Stops following the keys. Schedules a last job, so that a pool thread usually frees the memory.
     pub(super) fn close(self: &Arc<LiveIndex>) {
-        self.is_closed.store(true, Ordering::Relaxed);
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.drop_previous();
         self.schedule();
     }
 
@@ -235,30 +270,37 @@ impl LiveIndex {
 
     // ---- following the keys ---------------------------------------------------------------------------------------
 
-    pub(super) fn mark_stale(self: &Arc<LiveIndex>, id: SlotId) {
+    /// Must be called if any key of a locked slot may have been replaced.
+    pub(super) fn forget_new_keys(&self, id: SlotId) {
         self.new_keys.iter().for_each(|new_keys| new_keys.on_replaced_slot(id));
-        self.add_stale([id]);
-        self.schedule();
     }
 
-    pub(super) fn add_stale(&self, slots: impl IntoIterator<Item = SlotId>) {
-        slots.into_iter().for_each(|id| self.stale.add(id));
+    pub(super) fn add_stale(&self, slots: &Groups) {
+        self.stale.add(slots);
         self.stale_mark_count.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Must be called before the index reads the changed keys of a locked slot.
-    pub(super) fn note_writes(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, changes: &ChangedKeys) {
+    /// Must be called before the index reads a key with its prefix that a command has written.
+    pub(super) fn note_write(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, key: &[u8]) {
         let Some(new_keys) = &self.new_keys else { return };
         let topology = self.host.engine.upgrade().and_then(|engine| engine.cluster.topology());
-        for key in changes.written_keys().filter(|key| self.definition().has_prefix_of(key)) {
-            match db.find(hasher.hash(key), key) {
-                Some(_) => new_keys.on_write(id, key, topology.as_deref()),
-                None => new_keys.on_removal(id, key),
-            }
+        match db.find(hasher.hash(key), key) {
+            Some(_) => new_keys.on_write(id, key, topology.as_deref()),
+            None => new_keys.on_removal(id, key),
         }
     }
 
-    /// Makes the index match one key of a locked slot.
+    /// Returns the bits of the slots of a group in which the index may have documents.
+    pub(super) fn used_slots(&self, group: u16) -> u64 {
+        self.used_slots[usize::from(group)].load(Ordering::Relaxed)
+    }
+
+    /// Removes the documents of a locked slot whose keys do not exist.
+    pub(super) fn remove_missing(self: &Arc<LiveIndex>, id: SlotId, exists: impl FnMut(&[u8]) -> bool) {
+        self.on_backlog(self.index.retain_in_slot(id.number(), exists));
+    }
+
+    /// Makes the index match one key of a locked slot. The key must have one of its prefixes.
     pub(super) fn update_key(
         self: &Arc<LiveIndex>,
         id: SlotId,
@@ -267,15 +309,15 @@ impl LiveIndex {
         key: &[u8],
         now_ms: u64,
     ) {
-        if !self.definition().has_prefix_of(key) {
-            return;
+        if let Some(previous) = &*self.previous.load() {
+            previous.update_key(id, db, hasher, key, now_ms);
         }
         let entry = db.find(hasher.hash(key), key).map(|at| db.entry(at));
         if self.lacks_room() {
             // All slots are stale, so the next build reads the key.
             if entry.is_some() { self.note_use() } else { self.room.on_removed_key() }
         } else if self.update_entry(id, key, entry, now_ms).is_err() {
-            self.add_stale([id]);
+            self.add_stale(&Groups::from_iter([id]));
             self.schedule();
         }
     }
@@ -286,7 +328,7 @@ impl LiveIndex {
     }
 
     /// After an error, the key has no document.
-    fn update_entry(
+    pub(super) fn update_entry(
         self: &Arc<LiveIndex>,
         id: SlotId,
         key: &[u8],
@@ -309,6 +351,10 @@ impl LiveIndex {
             self.on_backlog(self.index.remove(id.number(), key));
             return Err(NoRoom);
         }
+        let group = Group::of(id);
+        if self.used_slots(group.number) & group.bits == 0 {
+            self.used_slots[usize::from(group.number)].fetch_or(group.bits, Ordering::Relaxed);
+        }
         self.on_backlog(self.index.put(id.number(), key, &row));
         drop(row);
         // A delay does not stop a script, a transaction or a primary.
@@ -316,99 +362,14 @@ impl LiveIndex {
         Ok(())
     }
 
-    /// Makes the index match a slot, from `cursor` on. The slot is unlocked between steps. A command that changes a key
-    /// meanwhile updates the index itself. Returns false if the index lacks room.
-    fn refresh(
-        self: &Arc<LiveIndex>,
-        (id, cursor): (SlotId, &mut u64),
-        access: &mut SlotAccess<'_, '_>,
-        hasher: &KeyHasher,
-    ) -> Result<bool, SlotBusy> {
-        let Some(engine) = self.host.engine.upgrade() else { return Ok(false) };
-        if self.lacks_room() {
-            return Ok(false);
-        } else if !matches!(access, SlotAccess::Command(_)) && self.must_wait_for_others(&engine) {
-            self.waits_for_memory.store(true, Ordering::Relaxed);
-            return Ok(false);
-        }
-        self.graphs.load_once(&engine, &self.host);
-        if *cursor == 0 {
-            access.read(id, |db| {
-                self.on_backlog(self.index.retain_in_slot(id.number(), |key| db.find(hasher.hash(key), key).is_some()));
-            })?;
-        }
-        while *cursor < CURSOR_END && !self.is_closed() {
-            self.help_at(Pressure::High);
-            if self.lacks_room() || access.read(id, |db| self.read_keys((id, cursor), db, hasher))?.is_err() {
-                self.waits_for_memory.store(true, Ordering::Relaxed);
-                self.on_shortage(&engine);
-                return Ok(false);
-            }
-            self.room.on_step();
-        }
-        Ok(true)
+    /// Returns up to `count` keys of documents, except those in `skipped` slots.
+    pub fn some_keys(&self, count: usize, skipped: &SlotSet) -> Vec<Vec<u8>> {
+        self.index.some_keys(count, |slot| SlotId::new(slot).is_some_and(|id| !skipped.contains(id)))
     }
 
-    /// Reads some keys of a locked slot, and moves the cursor behind those that the index has got.
-    fn read_keys(
-        self: &Arc<LiveIndex>,
-        (id, cursor): (SlotId, &mut u64),
-        db: DbRef<'_>,
-        hasher: &KeyHasher,
-    ) -> Result<(), NoRoom> {
-        let (mut count, mut bytes, now_ms) = (0, 0, clock::unix_ms());
-        *cursor = if db.is_empty() { CURSOR_END } else { *cursor };
-        while *cursor < CURSOR_END && count < KEYS_PER_LOCK && bytes < BYTES_PER_LOCK {
-            let mut outcome = Ok(());
-            let next = db.scan(*cursor as u32, hasher, |entry| {
-                count += 1;
-                if outcome.is_ok() && self.definition().has_prefix_of(entry.key()) {
-                    let has_room = bytes > 0 || self.has_room(self.room.growth());
-                    bytes += entry.memory_bytes();
-                    outcome =
-                        if has_room { self.update_entry(id, entry.key(), Some(entry), now_ms) } else { Err(NoRoom) };
-                }
-            });
-            outcome?;
-            *cursor = next;
-        }
-        Ok(())
-    }
-
-    /// Refreshes one stale slot. Returns false if none is left, apart from those that other threads refresh, or if the
-    /// index lacks room.
-    pub fn refresh_next(
-        self: &Arc<LiveIndex>,
-        access: &mut SlotAccess<'_, '_>,
-        hasher: &KeyHasher,
-    ) -> Result<bool, SlotBusy> {
-        let Some(mut claim) = self.stale.claim() else { return Ok(false) };
-        // The documents are data, also if a query adds them.
-        let refresh = || self.refresh((claim.id, &mut claim.cursor), access, hasher);
-        if !memory::run_outside_job(refresh).inspect_err(|SlotBusy| self.schedule())? {
-            return Ok(false);
-        }
-        claim.finish();
-        if self.is_complete() {
-            self.schedule();
-        }
-        Ok(true)
-    }
-
-    /// Refreshes all stale slots, also those that other threads have claimed. These threads may wait for a slot that the
-    /// caller holds. Returns false if the index lacks room.
-    pub fn refresh_all(
-        self: &Arc<LiveIndex>,
-        access: &mut SlotAccess<'_, '_>,
-        hasher: &KeyHasher,
-    ) -> Result<bool, SlotBusy> {
-        while self.refresh_next(access, hasher)? {}
-        for id in self.stale.all() {
-            if !self.refresh((id, &mut 0), access, hasher)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+    /// Returns true if [`LiveIndex::may_delete`] returns true for the key of each document.
+    pub fn may_delete_all(&self) -> bool {
+        self.new_keys.as_ref().is_none_or(|new_keys| new_keys.knows_all())
     }
 
     /// Returns the keys that belong to the index, without a search. Unless `last_id` is the highest number, a key
@@ -526,22 +487,25 @@ impl Job {
         let (live, end_ms) = (self.0.clone(), clock::steady_ms() + JOB_MS);
         let Some(engine) = live.host.engine.upgrade() else { return };
         live.jobs.lock().is_wanted = false;
-        let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
+        let (mut access, started) = (SlotAccess::Waiting(&engine.keyspace), clock::raw_ticks());
         let (mut has_work, mut has_linked) = (!live.is_closed(), false);
         if live.is_closed() {
             // A query or a cursor can keep the index for a long time.
             live.index.clear();
+            *live.memory_as_previous.lock() = None;
         }
         while has_work && clock::steady_ms() < end_ms {
             // A merge copies its segments. This temporary memory must not cause evictions.
             has_work = super::work_memory::run_in_background(|| live.index.work())
-                || live.refresh_next(&mut access, hasher) == Ok(true);
+                || live.refresh_next(&mut access) == Ok(true);
             // A loaded graph has nodes for keys that the index has not read yet.
             if !has_work && live.is_complete() && live.work_on_graphs() {
                 (has_work, has_linked) = (true, true);
             }
         }
+        live.usage.job_nanos.add(clock::raw_ticks().nanos_since(started));
         if live.is_complete() {
+            live.drop_previous();
             live.room.on_complete();
         }
         if live.is_complete() || live.lacks_room() {

@@ -2,14 +2,19 @@
 //!
 //! When a slot is unlocked, each index matches the keys of this slot, or has marked the slot as *stale*. A command
 //! updates the indexes with the keys that it has changed (`store/indexer.rs`). If any key may have changed, as after
-//! FT.CREATE or a full sync, the slot becomes stale. Then a background job compares it with the index, and queries wait.
+//! FT.CREATE or a full sync, the slot becomes stale. Then a background job compares it with the index (`refresh.rs`),
+//! and queries wait.
 
 pub mod cursors;
 pub mod exchange;
 mod graphs;
+mod index_set;
 mod live_index;
 mod new_keys;
+mod prefix_tree;
+mod previous;
 pub mod query_memory;
+mod refresh;
 mod room;
 pub mod rows;
 pub mod shards;
@@ -18,11 +23,14 @@ mod slot_access;
 mod stale_slots;
 #[cfg(any(test, feature = "fuzzing"))]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod unfit_file;
 mod work_memory;
 
+use std::cell::LazyCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -31,11 +39,14 @@ use tokio::sync::Notify;
 
 use self::cursors::Cursors;
 use self::graphs::GraphFiles;
-pub use self::live_index::LiveIndex;
+use self::index_set::IndexSet;
 use self::live_index::Origin;
+pub use self::live_index::{LiveIndex, TermCount};
 use self::query_memory::QueryLeases;
+use self::refresh::ReplacedSlots;
 use self::shards::Shards;
 pub use self::slot_access::{SlotAccess, SlotBusy};
+use self::stale_slots::Groups;
 use self::unfit_file::UnfitFile;
 use self::work_memory::WorkMemory;
 use super::Engine;
@@ -51,8 +62,7 @@ use crate::store::indexer::{ChangedKeys, KeyIndexer};
 const QUERY_THREADS_MAX: usize = 64;
 
 pub struct Indexes {
-    /// Sorted by name.
-    live: ArcSwap<Vec<Arc<LiveIndex>>>,
+    live: ArcSwap<IndexSet>,
     /// Only a server that has loaded its data has this. The engines of tools and of full syncs keep no indexes.
     host: OnceLock<Arc<Host>>,
     pub cursors: Cursors,
@@ -98,6 +108,9 @@ struct Host {
     /// The memory of all indexes, and the steady time of this sum.
     index_bytes: Mutex<(Option<u64>, u64)>,
     unfit_file: UnfitFile,
+    replaced: ReplacedSlots,
+    /// The number of indexes with stale slots of their own.
+    incomplete_count: Arc<AtomicUsize>,
 }
 
 impl Host {
@@ -110,6 +123,8 @@ impl Host {
             had_high_pressure: AtomicBool::new(false),
             machine_bytes: memory_limit_bytes() / 8 * 7,
             index_bytes: Mutex::default(),
+            replaced: ReplacedSlots::default(),
+            incomplete_count: Arc::default(),
             unfit_file: UnfitFile::read(&engine.config.load()),
         })
     }
@@ -155,41 +170,49 @@ impl Indexes {
         let Some((host, engine)) = self.host.get().and_then(|host| Some((host, host.engine.upgrade()?))) else {
             return;
         };
-        let (catalog, old) = (engine.catalog.current(), self.all());
-        let live = catalog.indexes.iter().map(|named| match self.find(&named.name) {
-            Some(kept) if origin != Origin::Load && Arc::ptr_eq(kept.definition(), &named.definition) => kept,
-            replaced => Arc::new(LiveIndex::new(
-                named,
-                &engine.config.load(),
-                host.clone(),
-                (origin, replaced.as_deref()),
-                engine.keyspace.occupied.iter(),
-            )),
+        let (catalog, old, mut added) = (engine.catalog.current(), self.all(), Vec::new());
+        let slots_with_keys = LazyCell::new(|| engine.keyspace.occupied.iter().collect::<Groups>());
+        let live = catalog.indexes.iter().map(|named| match old.find(&named.name) {
+            Some(kept) if origin != Origin::Load && Arc::ptr_eq(kept.definition(), &named.definition) => kept.clone(),
+            replaced => {
+                let origin = (origin, replaced.map(Arc::as_ref));
+                let new =
+                    Arc::new(LiveIndex::new(named, &engine.config.load(), host.clone(), origin, &slots_with_keys));
+                added.push(new.clone());
+                new
+            }
         });
-        let live = Arc::new(live.collect::<Vec<_>>());
-        self.live.store(live.clone());
-        engine.keyspace.set_indexed(self.clone(), !live.is_empty());
-        let is_kept = |index: &Arc<LiveIndex>| self.find(&index.name).is_some_and(|kept| Arc::ptr_eq(&kept, index));
-        for removed in old.iter().filter(|index| !is_kept(index)) {
-            removed.close();
+        let live = Arc::new(IndexSet::new(live.collect()));
+        for removed in old.iter().filter(|old| live.find(&old.name).is_none_or(|kept| !Arc::ptr_eq(kept, old))) {
             if !removed.graphs.is_empty() {
                 self.graph_files.on_removed_graphs();
             }
+            match live.find(&removed.name).filter(|_| origin != Origin::Load) {
+                Some(new) => new.take_over_from(removed.clone(), &engine.memory.budget),
+                None => removed.close(),
+            }
         }
-        live.iter().for_each(LiveIndex::schedule);
+        self.live.store(live.clone());
+        engine.keyspace.set_indexed(self.clone(), !live.is_empty());
+        added.iter().for_each(LiveIndex::schedule);
         if engine.cluster.is_enabled() && !catalog.indexes.is_empty() {
             exchange::wake(&engine);
         }
     }
 
-    pub fn all(&self) -> Arc<Vec<Arc<LiveIndex>>> {
+    pub fn all(&self) -> Arc<IndexSet> {
         self.live.load_full()
     }
 
     /// Aliases do not count.
     pub fn find(&self, name: &[u8]) -> Option<Arc<LiveIndex>> {
-        let live = self.live.load();
-        live.binary_search_by(|index| index.name[..].cmp(name)).ok().map(|at| live[at].clone())
+        self.live.load().find(name).cloned()
+    }
+
+    /// Returns false if no index has a stale slot.
+    #[inline]
+    pub fn may_have_stale_slots(&self) -> bool {
+        self.host.get().is_some_and(|host| host.incomplete_count.load(Ordering::Relaxed) > 0 || host.replaced.has_any())
     }
 
     /// Returns true until the indexes of a loaded data set have all its keys.
@@ -200,20 +223,25 @@ impl Indexes {
 
 impl KeyIndexer for Indexes {
     fn covers(&self, key: &[u8]) -> bool {
-        self.live.load().iter().any(|index| index.definition().has_prefix_of(key))
+        self.live.load().places_for(key).next().is_some()
     }
 
     fn update(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, changes: &ChangedKeys) {
-        let now_ms = clock::unix_ms();
-        for index in self.live.load().iter() {
-            let update = || {
-                index.note_writes(id, db, hasher, changes);
-                changes.keys().for_each(|key| index.update_key(id, db, hasher, key, now_ms));
-            };
-            if changes.is_whole_slot || catch_unwind(AssertUnwindSafe(update)).is_err() {
-                // If no thread can start, the slot is still marked. The next query refreshes it.
-                let _ = catch_unwind(AssertUnwindSafe(|| index.mark_stale(id)));
+        let (all, now_ms) = (self.live.load(), clock::unix_ms());
+        let update = || {
+            for key in changes.written_keys().filter(|_| !all.skipping.is_empty()) {
+                all.places_for(key).for_each(|place| all[place].note_write(id, db, hasher, key));
             }
+            for key in changes.keys() {
+                all.places_for(key).for_each(|place| all[place].update_key(id, db, hasher, key, now_ms));
+            }
+        };
+        if (changes.is_whole_slot || catch_unwind(AssertUnwindSafe(update)).is_err())
+            && let Some(host) = self.host.get()
+        {
+            all.skipping.iter().for_each(|live| live.forget_new_keys(id));
+            // If no thread can start, the slot is still marked. The next query refreshes it.
+            let _ = catch_unwind(AssertUnwindSafe(|| self.on_replaced_slot(host, id)));
         }
     }
 }

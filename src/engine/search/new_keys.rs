@@ -44,6 +44,11 @@ impl NewKeys {
         self.contains(id, key) || self.mixed.read().contains(id)
     }
 
+    /// Returns true if no slot is mixed.
+    pub fn knows_all(&self) -> bool {
+        self.mixed.read().is_empty()
+    }
+
     pub fn on_write(&self, id: SlotId, key: &[u8], topology: Option<&Topology>) {
         if self.first_slots.contains(id) && is_settled(topology, id) {
             self.hashes.entry(id).or_default().insert(self.hash(key));

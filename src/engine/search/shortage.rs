@@ -30,9 +30,11 @@ impl LiveIndex {
     }
 
     /// Returns true while the indexes that have fitted before a load must be built first.
-    pub(super) fn must_wait_for_others(&self, engine: &Engine) -> bool {
+    pub(super) fn waits_for_others(&self, engine: &Engine) -> bool {
         let goes_first = |other: &Arc<LiveIndex>| other.room.has_fitted() && other.is_rebuilding();
-        self.is_loaded_as_unfit() && engine.indexes.all().iter().any(goes_first)
+        let waits = self.is_loaded_as_unfit() && engine.indexes.all().iter().any(goes_first);
+        self.waits_for_memory.fetch_or(waits, Ordering::Relaxed);
+        waits
     }
 
     /// Pauses the build. If the room has been short for too long, removes all documents.
@@ -44,7 +46,7 @@ impl LiveIndex {
         };
         let clear = || {
             // A query that has begun must see that its documents are gone.
-            self.add_stale(SlotId::all());
+            self.add_stale(&SlotId::all().collect());
             self.index.clear();
         };
         if let Some(bytes) = self.room.on_shortage((engine, &self.host), measure, clear) {
@@ -86,7 +88,7 @@ impl LiveIndex {
 impl Indexes {
     /// Returns true while an index is built, or waits for room.
     pub fn have_stale_slots(&self) -> bool {
-        self.all().iter().any(|live| !live.is_complete())
+        self.may_have_stale_slots() && self.all().iter().any(|live| !live.is_complete())
     }
 
     /// Must be called regularly. Continues the work that waits for memory.
@@ -96,6 +98,7 @@ impl Indexes {
         let is_high = host.memory.pressure() >= Pressure::High;
         let was_high = host.had_high_pressure.swap(is_high, Ordering::Relaxed);
         for live in all.iter() {
+            live.check_previous(&engine.memory.budget);
             if is_high && was_high && !live.has_jobs() {
                 live.index.accept_waste();
             }

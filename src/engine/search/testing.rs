@@ -25,7 +25,7 @@ impl Engine {
 
 fn check(engine: &Engine, live: &Arc<LiveIndex>) {
     let (mut access, hasher) = (SlotAccess::Waiting(&engine.keyspace), engine.keyspace.hasher());
-    assert_eq!(live.refresh_all(&mut access, hasher), Ok(true), "the index has room");
+    assert_eq!(live.refresh_all(&mut access), Ok(true), "the index has room");
     // The refresh reads the clock itself. With an earlier time, the scan would find the keys that expired meanwhile.
     let now_ms = clock::unix_ms();
     while live.update_expired(now_ms, &mut access, hasher).unwrap() {}

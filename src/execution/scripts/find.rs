@@ -66,6 +66,15 @@ pub fn names_publish(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool
     }
 }
 
+/// Calls `read` with the code of a call. It is empty if there is nothing to run.
+pub fn with_code<R>(worker: &Worker, command: &Command, args: &[&[u8]], read: impl FnOnce(&[u8]) -> R) -> R {
+    match find(worker, command, args) {
+        Some(Runnable::Script(script)) => read(&script.body),
+        Some(Runnable::Function(function)) => read(&function.library.code),
+        None => read(if script_ref(command) == ScriptRef::Body { args[1] } else { &[] }),
+    }
+}
+
 /// Returns the flags of the script or function, or `None` if there is nothing to run.
 fn flags_of_call(worker: &Worker, command: &Command, args: &[&[u8]]) -> Option<ScriptFlags> {
     match find(worker, command, args) {

@@ -7,5 +7,7 @@ mod find;
 mod run;
 
 pub use busy::{busy_error, is_allowed_while_busy};
-pub use find::{ScriptRef, declares_need_for_memory, declares_writes, find, may_write, names_publish, script_ref};
+pub use find::{
+    ScriptRef, declares_need_for_memory, declares_writes, find, may_write, names_publish, script_ref, with_code,
+};
 pub use run::{compile_script, run_script, script_engine};

@@ -49,9 +49,9 @@ impl Connection {
                 let timer = Timer::after(deadline_ms.saturating_sub(clock::steady_ms()).max(1));
                 Some(RequestDelay::Pause { deadline_ms, timer })
             }
-            DelayReason::Throttle { delay_ms } | DelayReason::OutputFull { delay_ms } => {
-                Some(RequestDelay::Throttle(Timer::after(delay_ms)))
-            }
+            DelayReason::Throttle { delay_ms }
+            | DelayReason::OutputFull { delay_ms }
+            | DelayReason::LongWork { delay_ms } => Some(RequestDelay::Throttle(Timer::after(delay_ms))),
             DelayReason::SlotsBusy { retry_ms: delay_ms } => Some(RequestDelay::Slots(delay_ms.map(Timer::after))),
             DelayReason::Migration { generation } => Some(RequestDelay::Migration(generation)),
             DelayReason::EarlierInput => Some(RequestDelay::Barrier(shared.barrier.enter(class, cx.waker().clone()))),
@@ -65,8 +65,8 @@ impl Connection {
             | DelayReason::Migration { .. } => (true, true),
             DelayReason::Yield => (false, self.can_run_input()),
             DelayReason::Blocked => (true, false),
-            // A client or node that does not read must not stop the messages of others.
-            DelayReason::OutputFull { .. } | DelayReason::UnreadReplies => (true, false),
+            // Neither long work nor a client or node that does not read may stop the messages of others.
+            DelayReason::LongWork { .. } | DelayReason::OutputFull { .. } | DelayReason::UnreadReplies => (true, false),
             DelayReason::EarlierInput => (false, is_before_subscription),
         };
         self.delayed_input = (holds_messages && !self.session.must_obey())

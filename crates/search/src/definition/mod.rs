@@ -1,5 +1,6 @@
 //! The definition of an index: which keys it covers, and its fields. Its stored form is its arguments of FT.CREATE.
 
+mod alteration;
 mod filter;
 mod item;
 mod parse;

@@ -9,7 +9,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -77,6 +77,8 @@ pub struct Definitions {
     entries: BTreeMap<ItemName, Entry>,
     /// The stored form of the versions. `None` if all are the default.
     versions_item: Option<Arc<[u8]>>,
+    /// The first index with each alias. Each change of the items resets it.
+    aliases: OnceLock<Arc<BTreeMap<Vec<u8>, Vec<u8>>>>,
 }
 
 impl Definitions {
@@ -107,7 +109,14 @@ impl Definitions {
     }
 
     pub fn with_alias(&self, alias: &[u8]) -> Option<&NamedDefinition> {
-        self.iter().find(|index| index.aliases.contains(alias))
+        let aliases = self.aliases.get_or_init(|| {
+            let mut aliases = BTreeMap::new();
+            for (alias, index) in self.iter().flat_map(|index| index.aliases.iter().map(move |alias| (alias, index))) {
+                aliases.entry(alias.clone()).or_insert_with(|| index.name.clone());
+            }
+            Arc::new(aliases)
+        });
+        self.get(aliases.get(alias)?)
     }
 
     /// Finds an index by its name, or else by an alias.
@@ -122,6 +131,7 @@ impl Definitions {
 
     /// Makes changes without versions, as on a single server.
     pub fn apply(&mut self, changes: impl IntoIterator<Item = Change>) {
+        self.aliases.take();
         for (name, item) in changes {
             match item {
                 Some(_) => self.entries.insert(name, Entry::new(Version::default(), item)),
@@ -160,7 +170,7 @@ impl Definitions {
     }
 
     fn of(entries: BTreeMap<ItemName, Entry>) -> Definitions {
-        let mut definitions = Definitions { entries, versions_item: None };
+        let mut definitions = Definitions { entries, ..Definitions::default() };
         definitions.after_new_versions();
         definitions
     }
@@ -173,6 +183,7 @@ impl Definitions {
 
     /// Takes the newer versions of `other`. An index with the same arguments keeps the [`Arc`] of its definition.
     pub fn merge(&mut self, other: &Definitions) {
+        self.aliases.take();
         for (name, entry) in other.newer_than(self).entries {
             let entry = match (self.item(&name), entry.item()) {
                 (Some(Item::Index(old)), Some(Item::Index(new)))
@@ -255,6 +266,7 @@ impl Definitions {
     /// has an option that this version lacks.
     #[must_use]
     pub fn load(&mut self, bytes: &[u8]) -> Option<()> {
+        self.aliases.take();
         let Some(versions) = bytes.strip_prefix(VERSIONS_START) else {
             let item = Item::decode(bytes)?;
             let entry = self.entries.entry(item.name()).or_default();

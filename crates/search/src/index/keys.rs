@@ -55,7 +55,14 @@ impl Keys {
     }
 
     pub fn retain_in_slot(&mut self, slot: u16, mut is_kept: impl FnMut(u64) -> bool) {
-        self.change_table(slot, |table| table.retain(|entry| is_kept(entry.id)));
+        if self.tables.contains_key(&slot) {
+            self.change_table(slot, |table| table.retain(|entry| is_kept(entry.id)));
+        }
+    }
+
+    /// Returns the ids in the wanted slots.
+    pub fn ids(&self, is_wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = u64> {
+        self.tables.iter().filter(move |(slot, _)| is_wanted(**slot)).flat_map(|(_, table)| table).map(|entry| entry.id)
     }
 
     fn change_table(&mut self, slot: u16, change: impl FnOnce(&mut HashTable<Entry>)) {

@@ -89,6 +89,9 @@ pub struct Statistics {
     pub documents: usize,
     pub segments: usize,
     pub memory_bytes: usize,
+    /// The parts of `memory_bytes` for the VECTOR fields, and for the tables that find the document of a key.
+    pub vector_bytes: usize,
+    pub key_table_bytes: usize,
     /// The part of `memory_bytes` that jobs can free.
     pub waste_bytes: usize,
     /// The number of vectors that wait for [`Index::work_on_graphs`].
@@ -188,6 +191,16 @@ impl Index {
         for PartitionLock(partition) in &self.partitions {
             let missing = count - keys.len();
             keys.extend(partition.lock().expired_keys(now_ms).take(missing).map(<[u8]>::to_vec));
+        }
+        keys
+    }
+
+    /// Returns the keys of up to `count` documents in the wanted slots.
+    pub fn some_keys(&self, count: usize, is_wanted: impl Fn(u16) -> bool) -> Vec<Vec<u8>> {
+        let mut keys = Vec::new();
+        for PartitionLock(partition) in &self.partitions {
+            let missing = count - keys.len();
+            keys.extend(partition.lock().keys(&is_wanted).take(missing).map(<[u8]>::to_vec));
         }
         keys
     }
@@ -298,6 +311,7 @@ impl Index {
         self.partitions.iter().for_each(|partition| partition.0.lock().add_statistics(&mut total));
         for vectors in self.vector_fields.iter().map(|field| field.vectors.read()) {
             total.memory_bytes += vectors.memory_bytes();
+            total.vector_bytes += vectors.memory_bytes();
             total.waste_bytes += vectors.waste_bytes();
             total.vector_backlog += vectors.backlog();
         }

@@ -88,8 +88,13 @@ impl Partition {
         self.expiries.ids_before(now_ms).map(|id| self.documents.key(self.documents.address(id)))
     }
 
+    pub fn keys(&self, is_wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &[u8]> {
+        self.keys.ids(is_wanted).map(|id| self.documents.key(self.documents.address(id)))
+    }
+
     pub fn add_statistics(&self, total: &mut Statistics) {
         total.memory_bytes += self.keys.memory_bytes() + self.expiries.memory_bytes();
+        total.key_table_bytes += self.keys.memory_bytes();
         self.documents.add_statistics(total);
     }
 }

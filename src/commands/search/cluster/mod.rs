@@ -14,5 +14,5 @@ pub(super) use self::change::change_on_all_shards;
 pub(super) use self::coordinator::{collect_series_parts, coordinate, known_definitions, needed_nodes};
 pub use self::shard::{
     shard_commit, shard_definitions, shard_expiring, shard_info, shard_merge, shard_prepare, shard_purge, shard_query,
-    shards_refresh,
+    shard_sizes, shards_refresh,
 };

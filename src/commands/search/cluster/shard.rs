@@ -12,8 +12,10 @@ use crate::commands::search::call::{Call, Deadline, Runner, run_in_role};
 use crate::commands::search::define::Keys;
 use crate::commands::search::info::State;
 use crate::commands::search::matches::{Stop, wait_until_complete};
-use crate::commands::search::purge::{prepare_removal, protect_kept_keys, remove_keys};
+use crate::commands::search::purge::{prepare_removal, protect_kept_keys, remove_first_keys, remove_keys};
+use crate::commands::search::readiness::{serving_index, with_definition_of};
 use crate::commands::search::scan::Scan;
+use crate::commands::search::sizes::Sizes;
 use crate::commands::search::task::Task;
 use crate::commands::search::{NO_INDEX, series};
 use crate::engine::search::SlotAccess;
@@ -125,6 +127,10 @@ pub fn shard_purge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let ballot = promised_ballot(cx, args)?;
     let expiry = cx.engine().indexes.find(args[3]).and_then(|live| live.announced_expiry());
     let removal = if expiry.is_some_and(|(announced, _)| announced == ballot) { Keys::Expire } else { Keys::Remove };
+    if removal == Keys::Remove && remove_first_keys(cx, args, args[3])? {
+        cx.engine().indexes.shards.promise.lock().request(ballot, clock::steady_ms());
+        return Ok(());
+    }
     let keys = prepare_removal(cx, args, (args[3], removal), u64::MAX)?;
     remove_keys(cx, &keys);
     // The drop of the index follows. A power failure must not bring the keys back without it.
@@ -149,6 +155,15 @@ pub fn shard_info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let state = State::of(cx.engine(), args[2]);
     cx.reply.bulk(&state.encode());
     Ok(())
+}
+
+/// FT._SHARD SIZES index
+pub fn shard_sizes(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    check_caller(cx, args)?;
+    run_in_role(cx, Role::Local, args, |runner, args, reply| {
+        reply.bulk(&Sizes::of(runner, args[2])?.encode());
+        Ok(())
+    })
 }
 
 /// FT._SHARD QUERY question command argument [argument ...]
@@ -220,9 +235,11 @@ pub(super) fn answer(
         // The indexes follow the catalog a moment later.
         let live = engine.indexes.find(&subject.name).filter(|live| Arc::ptr_eq(live.definition(), &named.definition));
         let Some(live) = live else { return Ok(ShardAnswer::NotServed) };
-        let task = Task::parse(subject.kind, args, call.settings, named)?;
+        let live = serving_index(live, named, (subject.kind, args), call.settings);
+        let previous = with_definition_of(&live, named);
+        let task = Task::parse(subject.kind, args, call.settings, previous.as_ref().unwrap_or(named))?;
         let end_ms = clock::steady_ms() + BUILD_WAIT_MS;
-        let is_late = &|| clock::steady_ms() > end_ms;
+        let is_late = &|| clock::steady_ms() > end_ms || deadline.is_over();
         match runner.memory.ignore(|| wait_until_complete(engine, &live, &mut runner.access, is_late)) {
             Err(Stop::Interrupted) if matches!(runner.access, SlotAccess::Waiting(_)) => {
                 return Ok(ShardAnswer::Building);

@@ -1,0 +1,79 @@
+//! Keeps the work on a whole index out of the time in which a request holds all slots.
+//!
+//! A transaction or a script with a query begins only when its index is built. A long removal runs in *steps*: its
+//! request runs again and again, and other clients run in between.
+
+use super::context::Cx;
+use super::delays::DelayReason;
+use super::registry::{self, Command};
+use super::request::Request;
+use super::spec::{RUNS_QUEUE, RUNS_SCRIPT};
+use super::{queue, scripts};
+use crate::engine::clients::session::Steps;
+use crate::engine::{Session, Worker};
+
+pub(super) const BUILD: DelayReason = DelayReason::LongWork { delay_ms: 5 };
+pub(super) const NEXT_STEP: DelayReason = DelayReason::LongWork { delay_ms: 1 };
+/// A longer argument of a script is data, and names neither a command nor an index.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// Returns true if EXEC or a script has a query whose index is being built.
+#[cold]
+pub(super) fn needs_unbuilt_index(worker: &Worker, session: &Session, request: Request<'_>) -> bool {
+    let waits = |command: &Command, args: &[&[u8]]| match command.spec.waits_for_index {
+        Some(waits) => waits(worker, args),
+        None => command.has(RUNS_SCRIPT) && script_waits(worker, command, args),
+    };
+    let can_wait = request.has_valid_arity() && !session.must_obey() && !session.waits_for_locks;
+    can_wait
+        && !session.needs_auth()
+        && !request.is_for_queue(session)
+        && match request.command.has(RUNS_QUEUE) {
+            true => queue::requests(session).any(|(command, args)| waits(command, &args)),
+            false => request.command.has(RUNS_SCRIPT) && script_waits(worker, request.command, request.args),
+        }
+}
+
+/// The commands of a script are not known before it runs. So it waits if its code or its arguments have the name of a
+/// query command, and the name of an index that can answer no query yet.
+fn script_waits(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
+    scripts::with_code(worker, command, args, |code| {
+        let texts = || args[2..].iter().copied().filter(|text| text.len() <= NAME_BYTES_MAX).chain([code]);
+        let is_query = |word: &[u8]| {
+            let has_name =
+                |it: &Command| it.spec.waits_for_index.is_some() && word.eq_ignore_ascii_case(it.spec.name.as_bytes());
+            word.contains(&b'.')
+                && word[..2.min(word.len())].eq_ignore_ascii_case(b"ft")
+                && registry::all().iter().any(has_name)
+        };
+        let is_named = |name: &Vec<u8>| texts().any(|text| memchr::memmem::find(text, name).is_some());
+        let (engine, is_separator) = (&worker.engine, |byte: &u8| !byte.is_ascii_alphabetic() && *byte != b'.');
+        texts().flat_map(|text| text.split(is_separator)).any(is_query)
+            && engine.indexes.all().iter().filter(|live| live.is_building() && live.previous().is_none()).any(|live| {
+                let catalog = engine.catalog.current();
+                is_named(&live.name)
+                    || catalog.indexes.get(&live.name).is_some_and(|it| it.aliases.iter().any(is_named))
+            })
+    })
+}
+
+impl Cx<'_> {
+    /// Returns the number of steps that the request has done.
+    pub fn step_count(&self) -> usize {
+        let is_own = |steps: &Steps| steps.command_count == self.session.handle.commands_total.get();
+        self.session.steps.filter(is_own).map_or(0, |steps| steps.count)
+    }
+
+    /// Lets the request run again after a pause. Its changes so far stay, and its reply is dropped.
+    pub fn continue_later(&mut self) {
+        assert!(self.can_use_pool(), "the client can wait");
+        let command_count = self.session.handle.commands_total.get();
+        self.session.steps = Some(Steps { command_count, count: self.step_count() + 1, has_next: true });
+        self.keyspace.slots.skipped_busy_slot = true;
+    }
+}
+
+/// Returns true once after each call of [`Cx::continue_later`].
+pub(super) fn take_next_step(session: &mut Session) -> bool {
+    session.steps.as_mut().is_some_and(|steps| std::mem::take(&mut steps.has_next))
+}
