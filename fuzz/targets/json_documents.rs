@@ -3,6 +3,7 @@
 //! - Nothing panics.
 //! - The text of a value gives the same value and the same text again, also after each kind of change.
 //! - A change that fails leaves the document as it was.
+//! - The portable text of a path makes the same change by the rules of Redis.
 #![no_main]
 
 use cairn_json::update::{self, Assignment, Condition};
@@ -47,8 +48,13 @@ fuzz_target!(|data: &[u8]| {
     let (mut document, mut before) = (OwnedDocument::new(parsed.value()), check_text(parsed.value()));
     let Ok(path) = Path::parse(path, LIMITS) else { return };
     for kind in [data.len() % 8, text.len() % 8] {
+        let mut replayed = document.clone();
         let outcome = change(&mut document, &path, &parsed, kind);
         let after = check_text(document.root());
+        if let (Ok(()), Some(portable)) = (outcome, path.portable_text()) {
+            let portable = Path::parse(portable, &Limits::ACCEPTED).expect("the translation is valid");
+            assert!(change(&mut replayed, &portable, &parsed, kind).is_ok() && text::of(replayed.root()) == after);
+        }
         assert!(outcome.is_ok() || after == before);
         before = after;
     }

@@ -141,6 +141,24 @@ def is_nested_clear(servers, command, replies, documents):
     return is_nested and has_failed_or_agrees and has_cleared_each_once(servers, command[2], before, found, of_cairn)
 
 
+def has_array_shorter_than(value, length):
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else []
+    is_short = isinstance(value, list) and 0 < len(value) < length
+    return is_short or any(has_array_shorter_than(item, length) for item in items)
+
+
+def has_corrected_path(command, documents):
+    """Returns true if a path meets a fault of Redis that Cairn corrects. crates/json/tests/rules.rs checks these."""
+    name, key, *arguments = command
+    paths = " ".join(arguments[::3] if name == "JSON.MSET" else (it for it in arguments if it[:1] != "{"))
+    has_space = re.search(r"""(\[|[=<>~] ?)["'] """, paths)
+    has_escaped_pattern = re.search(r"""=~('[^']*["\\]|"[^"]*['\\])""", paths)
+    indexes = re.findall(r"\[-(\d+)\]", paths) + re.findall(r"^-(\d+)", arguments[-1]) * (name == "JSON.ARRTRIM")
+    is_before_start = any(has_array_shorter_than(it, int(index)) for it in documents for index in indexes)
+    repeats_key = name == "JSON.MSET" and key in arguments[2::3]
+    return bool(has_space or has_escaped_pattern or is_before_start or repeats_key)
+
+
 def is_known_difference(servers, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
@@ -191,7 +209,10 @@ def compare(cairn, redis, commands, lines):
             lines.append([protocol, command, None])
             continue
         servers = (redis.client, cairn.client)
-        is_known = is_known_difference(servers, command, (expected, found), (before, after, own))
+        read_replies = [before, *([redis.client.raw("JSON.GET", "{k}2")] if command[0] == "JSON.MGET" else [])]
+        documents = [it for reply in read_replies if reply.startswith(b"$") for it in parse(reply)]
+        is_known = has_corrected_path(command, documents)
+        is_known = is_known or is_known_difference(servers, command, (expected, found), (before, after, own))
         if not is_known:
             expected, after = repeat_with_plain_arrays(redis.client, clients[protocol][1], command)
             replies, documents = (expected, found), (before, after, own)

@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::conformance::assert_in_sync;
+use crate::discarded_writes::{OPTIONS, follow};
 use crate::replication::wait_for_link;
 use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, run_to_exit, wait_until};
 use crate::tool::{Directory, cairn};
@@ -13,6 +15,8 @@ fn fixture(name: &str) -> PathBuf {
 }
 
 /// `tests/modules/json_replies.py --record` has written the file. A reply with a random order is left out.
+/// `json-corrections.jsonl` has the commands with a wrong result in Redis: the number of the line, the right reply, the
+/// right document, and the document of Redis.
 #[test]
 fn replies_are_those_that_redis_has_given() {
     let server = Server::start();
@@ -21,12 +25,44 @@ fn replies_are_those_that_redis_has_given() {
     check(&mut clients[0], "SET {k}string x");
     let lines = fs::read_to_string(fixture("json-replies.jsonl")).unwrap();
     assert!(lines.lines().count() > 1000);
-    for line in lines.lines() {
+    let corrections = fs::read_to_string(fixture("json-corrections.jsonl")).unwrap();
+    let parse = |line| serde_json::from_str::<(usize, String, String, Option<String>)>(line).unwrap();
+    let mut corrections = corrections.lines().map(parse).peekable();
+    for (number, line) in (1..).zip(lines.lines()) {
         let (protocol, command, expected): (usize, Vec<String>, Option<String>) = serde_json::from_str(line).unwrap();
         let found = String::from_utf8(clients[protocol - 2].command_bytes(&command)).unwrap();
+        if let Some((_, reply, document, of_redis)) = corrections.next_if(|correction| correction.0 == number) {
+            let stored = String::from_utf8(clients[0].command_bytes(&["JSON.GET", &command[1]])).unwrap();
+            assert_eq!((found, stored), (reply, document), "{line}");
+            clients[0].command(&["DEL", &command[1]]);
+            of_redis.inspect(|text| drop(clients[0].command(&["JSON.SET", &command[1], "$", text])));
+            continue;
+        }
         let Some(expected) = expected else { continue };
         let is_invalid_path = [&found, &expected].iter().all(|reply| reply.starts_with("-Error occurred at position"));
         assert!(found == expected || is_invalid_path, "{line}\n{found}");
+    }
+}
+
+#[test]
+fn corrected_writes_give_the_same_documents_on_a_replica_and_after_a_restart() {
+    let directory = DataDirectory::new();
+    let (primary, replica) = (Server::start_on(&directory, OPTIONS), Server::start_with(OPTIONS));
+    follow(&replica, &primary);
+    let mut client = primary.client();
+    for command in [
+        &["JSON.SET", "k", "$", "\u{feff}{\" a\":1,\"a\":2,\"l\":[[1],[2,3]],\"t\":[\"B7\",\"B\"]}"][..],
+        &["JSON.NUMINCRBY", "k", "$[' a']", "10"],
+        &["JSON.SET", "k", "$.größe", r#""\ud83d""#],
+        &["JSON.DEL", "k", "$.l[*][-2]"],
+        &["JSON.DEL", "k", r"$.t[?(@=~'\d')]"],
+    ] {
+        client.command(command);
+    }
+    assert_in_sync(&primary, &replica);
+    for server in [&primary.kill_and_restart(&directory, OPTIONS), &replica] {
+        let expected = "{\" a\":11,\"a\":2,\"l\":[[1],[3]],\"t\":[\"B\"],\"größe\":\"\u{fffd}\"}";
+        assert_eq!(server.client().run("JSON.GET k").text(), expected);
     }
 }
 

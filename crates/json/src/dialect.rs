@@ -3,6 +3,17 @@
 //! Other servers give some writes another meaning than Cairn does. The meaning can depend on the release of their
 //! module. Such a write fails here, because a wrong guess would silently change the wrong values.
 
+/// How paths and values are read where the result of Redis is plainly wrong.
+///
+/// The log and the replication stream always follow the rules of Redis, so each reader gives them the same meaning.
+/// [`Path::portable_text`](crate::Path::portable_text) translates the write of a client for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// For the commands of clients.
+    Corrected,
+    Redis,
+}
+
 /// The server that ran a write first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Dialect, FloatWidth, Value};
+use crate::{Dialect, FloatWidth, Rules, Value};
 
 /// Units of work that a command can always do, in addition to those for the size of the document.
 const FREE_WORK: usize = 1 << 20;
@@ -21,6 +21,7 @@ pub struct Limits {
     pub allows_empty_selection: bool,
     /// Only writes that have the same meaning in this dialect are allowed.
     pub dialect: Dialect,
+    pub rules: Rules,
 }
 
 impl Limits {
@@ -32,6 +33,7 @@ impl Limits {
         work_per_byte: 16,
         allows_empty_selection: false,
         dialect: Dialect::Cairn,
+        rules: Rules::Corrected,
     };
     /// The limits for data and writes that a server has already accepted. The depth protects the stack.
     pub const ACCEPTED: Limits = Limits {
@@ -41,6 +43,7 @@ impl Limits {
         work_per_byte: usize::MAX,
         allows_empty_selection: true,
         dialect: Dialect::Cairn,
+        rules: Rules::Redis,
     };
 
     /// Returns the work that a path or a merge can do in this document.
@@ -60,7 +63,6 @@ pub enum SyntaxError {
     TrailingCharacters,
     ControlCharacter,
     InvalidEscape,
-    MissingSurrogate,
     LoneSurrogate,
     InvalidNumber,
     NumberOutOfRange,
@@ -106,7 +108,6 @@ impl fmt::Display for SyntaxError {
             SyntaxError::TrailingCharacters => "trailing characters",
             SyntaxError::ControlCharacter => "control character (\\u0000-\\u001F) found while parsing a string",
             SyntaxError::InvalidEscape => "invalid escape",
-            SyntaxError::MissingSurrogate => "unexpected end of hex escape",
             SyntaxError::LoneSurrogate => "lone leading surrogate in hex escape",
             SyntaxError::InvalidNumber => "invalid number",
             SyntaxError::NumberOutOfRange => "number out of range",

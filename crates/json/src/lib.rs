@@ -13,6 +13,7 @@ mod cbor;
 mod dialect;
 mod edit;
 mod error;
+mod escape;
 mod number;
 mod packed;
 mod parse;
@@ -26,7 +27,7 @@ mod value;
 mod values;
 
 pub use cbor::text_of_cbor;
-pub use dialect::Dialect;
+pub use dialect::{Dialect, Rules};
 pub use edit::{Document, OwnedDocument};
 pub use error::{Error, Limits, SyntaxError};
 pub use number::{FloatWidth, Number, Operator};

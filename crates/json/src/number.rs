@@ -31,6 +31,28 @@ impl Number {
         }
     }
 
+    /// Returns both numbers if they are integers, and one of them is unsigned. Redis rounds such numbers to floats.
+    #[inline]
+    pub(crate) fn wide_pair(self, other: Number) -> Option<(i128, i128)> {
+        match (self, other) {
+            (Number::Unsigned(one), Number::Unsigned(other)) => Some((one.into(), other.into())),
+            (Number::Unsigned(one), Number::Integer(other)) => Some((one.into(), other.into())),
+            (Number::Integer(one), Number::Unsigned(other)) => Some((one.into(), other.into())),
+            _ => None,
+        }
+    }
+
+    /// Calculates exactly with the result of [`Number::wide_pair`].
+    pub(crate) fn apply_wide((left, right): (i128, i128), operator: Operator) -> Result<Number, Error> {
+        let result = match operator {
+            Operator::Add => left.checked_add(right),
+            Operator::Multiply => left.checked_mul(right),
+            Operator::Power => u32::try_from(right).ok().and_then(|exponent| left.checked_pow(exponent)),
+        };
+        let narrow = |wide: i128| wide.try_into().map(Number::Integer).or(wide.try_into().map(Number::Unsigned)).ok();
+        result.and_then(narrow).ok_or(Error::Overflow)
+    }
+
     #[inline]
     pub(crate) fn compare(self, other: Number) -> Option<Ordering> {
         match (self, other) {

@@ -1,16 +1,18 @@
 //! Parses JSON text (RFC 8259) in one pass, straight into its form in memory.
 //!
 //! If an object has a name twice, the member has the first position and the last value. A float is the nearest double.
-//! An integer outside of 64 bits becomes a float.
+//! An integer outside of 64 bits becomes a float. With [`Rules::Corrected`], a text can begin with a byte order mark,
+//! and half a surrogate pair becomes U+FFFD.
 
 use crate::packed::{self, ARRAY, BYTES_MAX, FALSE, HEADER_BYTES, NULL, OBJECT, TRUE};
 use crate::tree::Tree;
 use crate::value::find_packed;
 use crate::values::{Position, Values};
-use crate::{Container, Error, FloatWidth, Limits, Number, SyntaxError, Value};
+use crate::{Container, Error, FloatWidth, Limits, Number, Rules, SyntaxError, Value, escape};
 
 /// An integer with at most this many digits fits into an `i64`.
 const EXACT_DIGITS_MAX: usize = 18;
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// The values of one or more texts.
 #[derive(Default)]
@@ -19,6 +21,7 @@ pub struct Parsed {
     pub(crate) count: usize,
     /// Number of containers that are inside each other.
     pub(crate) depth: usize,
+    is_repaired: bool,
 }
 
 impl Parsed {
@@ -44,6 +47,16 @@ impl Parsed {
         self.values.iter().next().expect("a text has a value")
     }
 
+    /// Returns the value of each text.
+    pub fn values(&self) -> impl Iterator<Item = Value<'_>> {
+        self.values.iter()
+    }
+
+    /// Returns true if the rules of Redis refuse one of the texts.
+    pub fn is_repaired(&self) -> bool {
+        self.is_repaired
+    }
+
     fn add(&mut self, bytes: &[u8], width: Option<FloatWidth>, limits: &Limits) -> Result<(), Error> {
         let text = str::from_utf8(bytes).map_err(|_| Error::NotUtf8)?;
         if bytes.len() > limits.bytes {
@@ -51,10 +64,13 @@ impl Parsed {
         }
         self.values.bytes.reserve(bytes.len().min(2 * BYTES_MAX) + 32);
         let (out, depth_max, shortens) = (&mut self.values, limits.depth, !limits.dialect.can_be_redis_8());
+        let has_mark = limits.rules == Rules::Corrected && text.starts_with(BYTE_ORDER_MARK);
         let mut parser = Parser {
             text,
             bytes,
-            at: 0,
+            at: if has_mark { BYTE_ORDER_MARK.len() } else { 0 },
+            rules: limits.rules,
+            is_repaired: has_mark,
             out,
             width,
             shortens,
@@ -69,6 +85,7 @@ impl Parsed {
             return Err(Error::Syntax { error: parser.error, line, column });
         }
         (self.depth, self.count) = (parser.deepest, self.count + 1);
+        self.is_repaired |= parser.is_repaired;
         if self.values.large.last().is_some_and(|large| large.memory_bytes() > limits.bytes) {
             Err(Error::TooLarge)
         } else {
@@ -82,6 +99,8 @@ struct Parser<'a> {
     text: &'a str,
     bytes: &'a [u8],
     at: usize,
+    rules: Rules,
+    is_repaired: bool,
     out: &'a mut Values,
     width: Option<FloatWidth>,
     /// True if rounded numbers get their shortest form. Writes from Redis 8 need all digits.
@@ -361,31 +380,21 @@ impl Parser<'_> {
     }
 
     fn escape(&mut self) -> Option<char> {
-        Some(match self.next_in_string()? {
-            byte @ (b'"' | b'\\' | b'/') => byte.into(),
-            b'b' => '\x08',
-            b'f' => '\x0c',
-            b'n' => '\n',
-            b'r' => '\r',
-            b't' => '\t',
-            b'u' => {
-                let mut units = [self.code_unit()?, 0];
-                if (0xd800..0xdc00).contains(&units[0]) {
-                    if self.next_in_string()? != b'\\' || self.next_in_string()? != b'u' {
-                        return self.fail(SyntaxError::MissingSurrogate);
-                    }
-                    units[1] = self.code_unit()?;
-                }
-                return char::decode_utf16(units).next()?.ok().or_else(|| self.fail(SyntaxError::LoneSurrogate));
-            }
-            _ => return self.fail(SyntaxError::InvalidEscape),
-        })
-    }
-
-    fn code_unit(&mut self) -> Option<u16> {
-        let digits = [self.next_in_string()?, self.next_in_string()?, self.next_in_string()?, self.next_in_string()?];
-        let unit = digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16));
-        unit.or_else(|| self.fail(SyntaxError::InvalidEscape))
+        let start = self.at - 1;
+        let letter = self.next_in_string()?;
+        if letter != b'u' {
+            return escape::short(letter).or_else(|| self.fail(SyntaxError::InvalidEscape));
+        }
+        let Some((character, length)) = escape::unicode(&self.bytes[start..]) else {
+            (0..4).try_for_each(|_| self.next_in_string().map(drop))?;
+            return self.fail(SyntaxError::InvalidEscape);
+        };
+        self.at = start + length;
+        if character.is_none() && self.rules == Rules::Redis {
+            return self.fail(SyntaxError::LoneSurrogate);
+        }
+        self.is_repaired |= character.is_none();
+        Some(character.unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
     /// Adds at least one digit to `digits`, which may wrap around. Returns their number.

@@ -303,6 +303,7 @@ pub fn are_independent(root: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits:
 }
 
 /// Applies several writes of JSON.MSET to a copy. As in Redis, each path selects its targets in the old document.
+/// If a static path sets nothing in this way, it selects again after the earlier writes. Redis drops such a write.
 pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<Combined, Error> {
     let (mut document, mut applied_count) = (OwnedDocument::new(old), 0);
     for (path, new) in writes {
@@ -313,11 +314,20 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
             let targets = Targets { found: [(0, parent, ())].into(), selected_count: 1 };
             Some(Assignment { targets, new_name, value: new.value() })
         };
+        let mut count = 0;
         if let Some(assignment) = Assignment::find(old, path, new, Condition::Always, limits)?.or_else(in_any_parent) {
             assignment.targets.check_room(old, 0, new.depth + usize::from(assignment.new_name.is_some()), limits)?;
-            let count = assignment.set_again(old, &mut document);
-            applied_count += usize::from(count > 0);
+            count = assignment.set_again(old, &mut document);
         }
+        if count == 0
+            && path.is_static()
+            && let Ok(Some(assignment)) = Assignment::find(document.root(), path, new, Condition::Always, limits)
+            && path.corrects_redis()
+        {
+            assignment.set(&mut document);
+            count = 1;
+        }
+        applied_count += usize::from(count > 0);
         if document.root().memory_bytes() > limits.bytes {
             return Err(Error::TooLarge);
         }
@@ -507,8 +517,9 @@ pub fn calculate<E: From<Error>>(
     }
     // The other servers accept an overflow, and their results differ.
     let (operand, is_own) = (operand()?, limits.dialect == Dialect::Cairn);
-    let apply = |number: Number| {
-        number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning })
+    let apply = |number: Number| match number.wide_pair(operand) {
+        Some(pair) if path.corrects_redis() => Number::apply_wide(pair, operator),
+        _ => number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning }),
     };
     if let [(_, _, number)] = &mut targets.found[..] {
         *number = apply(*number)?;
@@ -625,7 +636,9 @@ pub fn trim(
         return Err(Error::OtherMeaning);
     }
     Ok(Targets::arrays(document.root(), path, limits)?.change_arrays(document, |document, location, len| {
-        let end = (from_end(last, len) + 1).min(len);
+        // Redis keeps the first element, even if `last` is before it.
+        let ends_before_start = last < -(len as i64) && len > 0 && from_end(first, len) == 0 && path.corrects_redis();
+        let end = if ends_before_start { 0 } else { (from_end(last, len) + 1).min(len) };
         let start = from_end(first, len).min(end);
         remove_items(document, location, end..len);
         remove_items(document, location, 0..start);

@@ -2,8 +2,13 @@
 //!
 //! Usually, replicas get the command of a write. But some commands can give different data in Redis. While a Redis reads
 //! the stream, such a command is replaced by a JSON.SET with the new value.
+//!
+//! The log and the stream follow the [rules](cairn_json::Rules) of Redis. If a client uses more than these, the effect
+//! has translated arguments. If no translation has the same result, the effect is also a JSON.SET with the new value.
 
-use cairn_json::{Dialect, Error, Limits, Path, text};
+use std::borrow::Cow;
+
+use cairn_json::{Dialect, Error, Limits, Parsed, Path, text};
 
 use super::{DEFAULT_PATH, OTHER_TYPE, limits};
 use crate::config::special_values::KeyspaceEvents;
@@ -65,6 +70,32 @@ pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>)
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
 }
 
+/// Translates the effect if the rules of Redis refuse the path or a value. The path is the third argument, and `values`
+/// begin at the given index. Does nothing if the command has already set its effect, so call this last.
+#[inline]
+pub(super) fn translate_effect(cx: &mut Cx<'_>, args: &[&[u8]], path: &Path<'_>, values: Option<(usize, &Parsed)>) {
+    let values = values.filter(|(_, values)| values.is_repaired());
+    if (path.is_translated() || values.is_some()) && cx.keyspace.effect == Effect::Verbatim {
+        set_translated_effect(cx, args, path, values);
+    }
+}
+
+#[cold]
+fn set_translated_effect(cx: &mut Cx<'_>, args: &[&[u8]], path: &Path<'_>, values: Option<(usize, &Parsed)>) {
+    // Without a portable text, the write has changed nothing. Otherwise its result would be the effect.
+    let Some(path_text) = path.portable_text() else { return };
+    let mut effect: Vec<Cow<'_, [u8]>> = args.iter().copied().map(Cow::from).collect();
+    effect[0] = cx.command.full_name.to_ascii_uppercase().into_bytes().into();
+    effect[2] = path_text.into();
+    if let Some((start, values)) = values {
+        effect[start..]
+            .iter_mut()
+            .zip(values.values().map(text::of))
+            .for_each(|(argument, text)| *argument = text.into());
+    }
+    cx.keyspace.effect.set(cx.keyspace.db, &effect.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+}
+
 /// Like [`protect_redis_replicas`], for a write with one path. If a Redis reads the stream, sets the effect to a JSON.SET
 /// with the new value. Does nothing if the command has already set its effect.
 pub(super) fn protect_or_send_result(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
@@ -117,7 +148,9 @@ pub(super) fn edit<R>(
     });
     let Some((has_changed, result)) = outcome.map_err(|_| OTHER_TYPE)?.transpose()? else { return Ok(None) };
     if has_changed {
-        if !path.is_plain() {
+        if path.portable_text().is_none() {
+            add_result_to_effect(cx, key, path);
+        } else if !path.is_plain() {
             protect_or_send_result(cx, key, path);
         }
         after_change(cx, key, event);

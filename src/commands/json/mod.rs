@@ -14,7 +14,7 @@ mod set;
 mod tests;
 mod write;
 
-use cairn_json::{Error, Limits, Value};
+use cairn_json::{Error, Limits, Rules, Value};
 pub use get::{get, mget, resp};
 pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
 pub use mset::mset;
@@ -49,7 +49,9 @@ impl From<Error> for ReplyError {
 #[inline]
 fn limits(cx: &Cx<'_>) -> Limits {
     if !cx.keyspace.is_replay() {
-        return Limits::CLIENT;
+        // A move of slots also sends effects.
+        let rules = if cx.session.must_obey() { Rules::Redis } else { Rules::Corrected };
+        return Limits { rules, ..Limits::CLIENT };
     }
     let is_from_primary = cx.session.relay_buffer.is_some();
     let dialect = if is_from_primary { cx.engine().json_dialect_of_stream() } else { cx.session.json_dialect };

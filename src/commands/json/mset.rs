@@ -1,9 +1,10 @@
 //! The handler of JSON.MSET. It checks all triples against the old documents first, so an error changes nothing.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cairn_json::update::{self, Assignment, Combined, Condition};
-use cairn_json::{Document, Error, Limits, Parsed, Path};
+use cairn_json::{Document, Error, Limits, Parsed, Path, text};
 
 use super::editing::{Propagation, add_result_to_effect, after_change, parse_write_path, protect_redis_replicas};
 use super::set::{NOT_AT_ROOT, set_root};
@@ -25,6 +26,17 @@ struct Triple<'a> {
     has_place: bool,
 }
 
+impl Triple<'_> {
+    fn needs_translation(&self) -> bool {
+        self.path.is_translated() || self.path.portable_text().is_none() || self.new.is_repaired()
+    }
+
+    /// Returns a text of the value that the rules of Redis accept.
+    fn portable_value(&self) -> Cow<'_, [u8]> {
+        if self.new.is_repaired() { text::of(self.new.value()).into() } else { self.arguments[2].into() }
+    }
+}
+
 /// JSON.MSET key path value [key path value ...]
 ///
 /// A key is skipped if none of its triples [has a place](Triple::has_place).
@@ -43,8 +55,10 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let can_differ_in_redis = all_combined.iter().any(Option::is_some)
         || by_key.iter().flatten().any(|Triple { path, .. }| !path.is_plain() || path.ends_with_index());
     let sends_results = can_differ_in_redis && protect_redis_replicas(cx) == Propagation::Result;
+    let is_verbatim = by_key.len() == all.len() && !by_key.iter().flatten().any(Triple::needs_translation);
     for (triples, combined) in by_key.iter().zip(all_combined) {
         let key = triples[0].arguments[0];
+        let sends_results = sends_results || triples.iter().any(|triple| triple.path.portable_text().is_none());
         match &combined {
             Some(Combined { document, applied_count }) => {
                 set_root(cx, key, document.root(), EVENT)?;
@@ -56,9 +70,12 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             add_result_to_effect(cx, key, &Path::parse(b"$", &Limits::CLIENT)?);
         } else if sends_results {
             triples.iter().for_each(|triple| add_result_to_effect(cx, key, &triple.path));
-        } else if by_key.len() < all.len() {
+        } else if !is_verbatim {
             // By default, the log gets each triple separately. But the triples of one key can depend on each other.
-            let arguments = triples.iter().flat_map(|triple| *triple.arguments);
+            let values: Vec<_> = triples.iter().map(Triple::portable_value).collect();
+            let arguments = triples.iter().zip(&values).flat_map(|(triple, value)| {
+                [key, triple.path.portable_text().expect("otherwise the result is the effect"), value]
+            });
             let command: Vec<&[u8]> = [&b"JSON.MSET"[..]].into_iter().chain(arguments).collect();
             cx.keyspace.effect.add(cx.keyspace.db, &command);
         }

@@ -84,11 +84,12 @@ impl Reading {
         path: &Path<'_>,
         extent: Extent,
     ) -> Result<SmallVec<[Value<'d>; 4]>, Stop> {
-        if let Value::Packed(_) = root {
+        if matches!(root, Value::Packed(_)) && path.test_count() <= 1 {
             return Ok(path.select(root, &self.limits)?);
         }
         if !path.is_static() {
-            self.spend(root.memory_bytes() * if path.has_pattern() { PATTERN_FACTOR } else { 1 })?;
+            let factor = path.test_count().max(1) * if path.has_pattern() { PATTERN_FACTOR } else { 1 };
+            self.spend(root.memory_bytes().saturating_mul(factor))?;
         }
         let values = path.select(root, &self.limits)?;
         if extent == Extent::Content {

@@ -3,7 +3,9 @@
 use cairn_json::update::{Assignment, Condition};
 use cairn_json::{Dialect, Document, Error, FloatWidth, Parsed, Value, text};
 
-use super::editing::{after_change, after_replacing, after_setting, edit, exists, note_other_rules, parse_write_path};
+use super::editing::{
+    after_change, after_replacing, after_setting, edit, exists, note_other_rules, parse_write_path, translate_effect,
+};
 use super::{OTHER_TYPE, limits};
 use crate::engine::propagation::effect::Effect;
 use crate::execution::{CommandResult, Cx};
@@ -94,8 +96,10 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.
     if has_changed && width.is_some() && cx.keyspace.effect == Effect::Verbatim {
-        cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.SET", key, args[2], &text::of(new.value())]);
+        let path_text = path.portable_text().expect("otherwise the result is the effect");
+        cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.SET", key, path_text, &text::of(new.value())]);
     }
+    translate_effect(cx, args, &path, Some((3, &new)));
     reply_ok_or_null(cx, has_changed)
 }
 
@@ -116,6 +120,7 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     if has_changed {
         after_replacing(cx, key, &path);
+        translate_effect(cx, args, &path, Some((3, &patch)));
     }
     reply_ok_or_null(cx, has_changed)
 }

@@ -89,6 +89,38 @@ fn effects_have_only_the_change() {
 }
 
 #[test]
+fn the_effect_of_a_corrected_write_follows_the_rules_of_redis() {
+    let before = r#"{"ö":[1,2],"s":"","m":{"\u0020a":1,"a":2},"l":[[1],[2,3]]}"#;
+    for (line, expected) in [
+        ("JSON.SET k $.é 1", &[r#"JSON.SET k $.["é"] 1"#][..]),
+        ("JSON.SET k é [0.1] FPHA FP32", &[r#"JSON.SET k ["é"] [0.1]"#]),
+        ("JSON.SET k $ \u{feff}[1] XX", &["JSON.SET k $ [1] XX"]),
+        (r#"JSON.MERGE k $.m {"b":"\ud83d"}"#, &["JSON.MERGE k $.m {\"b\":\"\u{fffd}\"}"]),
+        (r#"JSON.STRAPPEND k s "\ud83d""#, &["JSON.STRAPPEND k s \"\u{fffd}\""]),
+        ("JSON.ARRINSERT k $.ö 0 7 \u{feff}8", &[r#"JSON.ARRINSERT k $.["ö"] 0 7 8"#]),
+        (r"JSON.NUMINCRBY k $['\u00f6'][0] 1", &[r#"JSON.NUMINCRBY k $["ö"][0] 1"#]),
+        ("JSON.ARRPOP k ö", &[r#"JSON.ARRPOP k .["ö"] -1"#]),
+        ("JSON.ARRPOP k ö first", &[]),
+        ("JSON.ARRTRIM k $.ö 1 1", &[r#"JSON.ARRTRIM k $.["ö"] 1 1"#]),
+        ("JSON.ARRTRIM k $.ö 0 -3", &[r#"JSON.SET k $.["ö"] []"#]),
+        ("JSON.CLEAR k ö", &[r#"JSON.CLEAR k ["ö"]"#]),
+        ("JSON.DEL k $.ö[-3]", &[]),
+        ("JSON.DEL k $.ö[-2]", &[r#"JSON.DEL k $.["ö"][-2]"#]),
+        ("JSON.DEL k $.l[*][-2]", &["JSON.SET k $.l [[1],[3]]"]),
+        (r"JSON.DEL k $.m['\u0020a']", &[r#"JSON.SET k $.m {"a":2}"#]),
+        ("JSON.MSET k $.ö 1 k $.s \u{feff}2", &[r#"JSON.MSET k $.["ö"] 1 k $.s 2"#]),
+        (r"JSON.MSET k $.m['\u0020a'] 7", &[r#"JSON.SET k $.m {" a":7,"a":2}"#]),
+        ("JSON.MSET k $ {} k $.s 1", &[r#"JSON.SET k $ {"s":1}"#]),
+    ] {
+        let mut server = TestServer::new();
+        run(&mut server, &format!("JSON.SET k $ {before}"));
+        server.captured_effects();
+        run(&mut server, line);
+        assert_eq!(server.effects(), expected, "{line}");
+    }
+}
+
+#[test]
 fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
     let before = r#"{"l":[1,2],"m":{"a":1,"a,b":2}}"#;
     let (mut primary, mut replica) = (TestServer::new(), TestServer::new());

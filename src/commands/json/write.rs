@@ -1,10 +1,11 @@
 //! Handlers that change or remove values of an existing document.
 
 use cairn_json::update::{self, Results};
-use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
+use cairn_json::{Document, Limits, Operator, Parsed, Path, Rules, Value, text};
 
 use super::editing::{
     after_change, after_replacing, edit, exists, note_other_rules, parse_write_path, protect_or_send_result,
+    translate_effect,
 };
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, limits, parse_index};
@@ -51,6 +52,11 @@ fn parse_operand(text: &[u8], limits: &Limits) -> Result<Parsed, ReplyError> {
     Parsed::new(text, limits).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))
 }
 
+/// The error of an operand counts only if the path selects a value that needs the operand.
+fn value_of(operand: &Result<Parsed, ReplyError>) -> Result<Value<'_>, ReplyError> {
+    operand.as_ref().map(Parsed::value).map_err(ReplyError::clone)
+}
+
 /// JSON.DEL key [path], JSON.FORGET key [path]. As in Redis 8, the key is removed with the last item of its root.
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, path) = (args[1], parse_write_path(cx, args[1], args.get(2))?);
@@ -75,6 +81,7 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.CLEAR", key, b"$"]);
             note_other_rules(cx);
         }
+        translate_effect(cx, args, &path, None);
         (count, removes_key)
     };
     if removes_key {
@@ -96,6 +103,7 @@ pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let count = count?.ok_or(NO_KEY)?;
     if count > 0 {
         after_replacing(cx, args[1], &path);
+        translate_effect(cx, args, &path, None);
     }
     write_length(&mut cx.reply, count);
     Ok(())
@@ -107,6 +115,7 @@ pub fn toggle(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let results = edit_each(cx, (args[1], &path), "json.toggle", |document, limits| {
         Ok(update::toggle(document, &path, limits)?)
     })?;
+    translate_effect(cx, args, &path, None);
     reply_results(
         cx,
         &path,
@@ -136,13 +145,15 @@ pub fn numpowby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'static str) -> CommandResult {
     let path = parse_write_path(cx, args[1], args.get(2))?;
+    let operand = parse_operand(args[3], &limits(cx));
     let results = edit_each(cx, (args[1], &path), event, |document, limits| {
-        let operand = || parse_operand(args[3], limits)?.value().as_number().ok_or(ReplyError::new("bad input number"));
+        let operand = || value_of(&operand)?.as_number().ok_or(ReplyError::new("bad input number"));
         update::calculate(document, &path, operator, operand, limits)
     })?;
     if let [Some(_)] = results[..] {
         after_replacing(cx, args[1], &path);
     }
+    translate_effect(cx, args, &path, operand.as_ref().ok().map(|operand| (3, operand)));
     if cx.reply.protocol == Protocol::Resp3 {
         write_each(&mut cx.reply, results.into_iter(), write_number);
         return Ok(());
@@ -168,12 +179,14 @@ fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'stati
 
 /// JSON.STRAPPEND key [path] string
 pub fn strappend(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (path, value) =
-        (parse_write_path(cx, args[1], args.get(2).filter(|_| args.len() > 3))?, args.get(3).unwrap_or(&args[2]));
+    let path = parse_write_path(cx, args[1], args.get(2).filter(|_| args.len() > 3))?;
+    let value = args.get(3).unwrap_or(&args[2]);
+    let operand = parse_operand(value, &limits(cx));
     let results = edit_each(cx, (args[1], &path), "json.strappend", |document, limits| {
-        let text = || parse_operand(value, limits)?.value().as_string().map(<[u8]>::to_vec).ok_or(NOT_A_STRING);
+        let text = || value_of(&operand)?.as_string().map(<[u8]>::to_vec).ok_or(NOT_A_STRING);
         update::append_text(document, &path, text, limits)
     })?;
+    translate_effect(cx, &[args[0], args[1], DEFAULT_PATH, value], &path, operand.as_ref().ok().map(|it| (3, it)));
     reply_results(cx, &path, results, ReplyError::new("ERR Path does not exist or not a string"), write_length)
 }
 
@@ -199,6 +212,7 @@ fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]],
     if results[..] == [Some(values.len())] {
         protect_or_send_result(cx, args[1], &path);
     }
+    translate_effect(cx, args, &path, Some((args.len() - values.len(), &new)));
     reply_results(cx, &path, results, NO_ARRAY, write_length)
 }
 
@@ -209,6 +223,7 @@ pub fn arrtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let results = edit_each(cx, (args[1], &path), "json.arrtrim", |document, limits| {
         Ok(update::trim(document, &path, first, last, limits)?)
     })?;
+    translate_effect(cx, args, &path, None);
     reply_results(cx, &path, results, NO_ARRAY, write_length)
 }
 
@@ -224,11 +239,12 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ if has_format => Format::check_allowed(Format::is_allowed(cx))?,
         _ => {}
     }
-    // If the index is invalid, Redis uses the default.
-    let (path, index) = (
-        parse_write_path(cx, args[1], rest.first())?,
-        rest.get(1).and_then(|text| parse_index(text).ok()).unwrap_or(-1),
-    );
+    let path = parse_write_path(cx, args[1], rest.first())?;
+    let index = match rest.get(1).map(|text| parse_index(text)) {
+        // If the index is invalid, Redis removes the last element.
+        Some(Err(_)) if limits(cx).rules == Rules::Redis => -1,
+        index => index.unwrap_or(Ok(-1))?,
+    };
     if path.is_legacy() && format != Format::Strings {
         return Err(ReplyError::new("Legacy paths are supported only with FORMAT STRINGS"));
     }
@@ -239,8 +255,10 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let results = results?.ok_or(NO_KEY)?;
     // A replica of Redis would refuse the option, because its primary uses RESP2. With a dot, the path `format`
     // cannot be taken for the option.
-    if has_format && cx.keyspace.effect == Effect::Verbatim {
-        let text = rest.first().copied().unwrap_or(DEFAULT_PATH);
+    if (has_format || path.is_translated())
+        && cx.keyspace.effect == Effect::Verbatim
+        && let Some(text) = path.portable_text()
+    {
         let dot: &[u8] = if path.is_legacy() && !text.starts_with(b".") { b"." } else { b"" };
         let effect: [&[u8]; 4] = [b"JSON.ARRPOP", args[1], &[dot, text].concat(), &index.to_string().into_bytes()];
         cx.keyspace.effect.set(cx.keyspace.db, &effect);

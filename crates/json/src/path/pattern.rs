@@ -17,9 +17,11 @@ use regex_syntax::hir::{Hir, HirKind};
 use super::select::spend;
 use crate::Error;
 
+/// The work to compile a small regular expression.
+pub(super) const COMPILE_WORK_MIN: usize = 4 << 10;
 /// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
 /// limit is that of Redis.
-const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
+const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, COMPILE_WORK_MIN), (10 << 20, 200 << 10)];
 /// In the worst case, each 16 positions add one unit for each byte of the text.
 const POSITIONS_PER_WORK: usize = 16;
 /// Redis may fail to compile a longer pattern, which then matches nothing. So Cairn must try to compile it, too.

@@ -2,19 +2,23 @@
 //!
 //! A budget limits the *work* of a path. One unit of work is about the visit of one value.
 
-use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use smallvec::SmallVec;
 
 use super::other_dialects::has_same_meaning;
-use super::pattern::Pattern;
-use super::{Filter, Location, Operand, Path, Relation, Step, is_static};
-use crate::{Dialect, Error, Limits, Value, View};
+use super::pattern::{COMPILE_WORK_MIN, Pattern};
+use super::{Filter, List, Location, Operand, Path, Relation, Step, is_static};
+use crate::{Dialect, Error, Limits, Number, Value, View};
 
 /// Memory for the result of a selected value, without its location.
 const MATCH_BYTES: usize = 64;
-const CACHED_PATTERNS_MAX: usize = 8;
+/// Limit for the work to compile all cached patterns. It admits eight of the largest, or 300 usual ones.
+const CACHED_PATTERN_WORK_MAX: usize = 1650 << 10;
+/// Each test of the filters after the first one allows this much further work for each byte of the document.
+const TEST_WORK_PER_BYTE: usize = 4;
+/// Limit for this further work. It takes about a second.
+const TEST_WORK_MAX: usize = 1 << 28;
 /// Limit for the recursion of a search. It needs less than half of a stack of 2 MB.
 const NESTING_MAX: usize = 1024;
 
@@ -32,10 +36,10 @@ impl Path<'_> {
         visit: &mut Visit<'_, 'd>,
     ) -> Result<(), Error> {
         if self.is_static() && !limits.dialect.can_be_valkey() {
-            locate(&self.steps, root).inspect(|(value, location)| visit(*value, location));
+            self.locate(&self.steps, root).inspect(|(value, location)| visit(*value, location));
             return Ok(());
         }
-        Search::new(root, limits).walk(&self.steps, root, &mut Location::new(), visit)
+        Search::new(self, root, limits).walk(&self.steps, root, &mut Location::new(), visit)
     }
 
     /// Returns the selected values. Fails if they are too large for a reply.
@@ -56,7 +60,7 @@ impl Path<'_> {
             return Ok(false);
         }
         let mut is_missing = false;
-        Search::new(root, &Limits::ACCEPTED).walk(steps, root, &mut Location::new(), &mut |value, _| {
+        Search::new(self, root, &Limits::ACCEPTED).walk(steps, root, &mut Location::new(), &mut |value, _| {
             is_missing |= value.as_object().is_some_and(|object| object.find(name).is_none());
         })?;
         Ok(is_missing)
@@ -64,39 +68,52 @@ impl Path<'_> {
 
     /// Returns the value before the last step of a static path, with its location.
     pub(crate) fn parent<'d>(&self, root: Value<'d>) -> Option<(Value<'d>, Location)> {
-        locate(self.steps.split_last()?.1, root)
+        self.locate(self.steps.split_last()?.1, root)
+    }
+
+    #[inline]
+    pub(super) fn locate<'d>(&self, static_steps: &[Step<'_>], mut value: Value<'d>) -> Option<(Value<'d>, Location)> {
+        let mut location = Location::new();
+        for step in static_steps {
+            let index;
+            (index, value) = self.child(step, value)?;
+            location.push(index as u32);
+        }
+        Some((value, location))
+    }
+
+    /// Returns the item that a name or an index selects, with its index.
+    #[inline(always)]
+    fn child<'d>(&self, step: &Step<'_>, value: Value<'d>) -> Option<(usize, Value<'d>)> {
+        match *step {
+            Step::Name(ref name) => value.as_object()?.find(name),
+            Step::Index(index) => {
+                let array = value.as_array()?;
+                // Redis takes an index before the start for the first element.
+                if index < -(array.len() as i64) && !array.is_empty() && self.corrects_redis() {
+                    return None;
+                }
+                let index = from_end(index, array.len());
+                Some((index, array.get(index)?))
+            }
+            _ => unreachable!("the step is a name or an index"),
+        }
+    }
+
+    #[inline(always)]
+    fn compare_numbers(&self, left: Number, right: Number) -> Option<Ordering> {
+        let rounded = left.compare(right);
+        match left.wide_pair(right).map(|(left, right)| left.cmp(&right)) {
+            Some(exact) if Some(exact) != rounded && self.corrects_redis() => Some(exact),
+            _ => rounded,
+        }
     }
 }
 
-#[inline]
-pub(super) fn locate<'d>(static_steps: &[Step<'_>], mut value: Value<'d>) -> Option<(Value<'d>, Location)> {
-    let mut location = Location::new();
-    for step in static_steps {
-        let index;
-        (index, value) = child(step, value)?;
-        location.push(index as u32);
-    }
-    Some((value, location))
-}
-
-/// Converts an index that may count from the end. As in Redis, an index before the start means the first element.
+/// Converts a bound that may count from the end. A bound before the start becomes 0.
 #[inline]
 pub(crate) fn from_end(index: i64, len: usize) -> usize {
     if index < 0 { len.saturating_sub(index.unsigned_abs() as usize) } else { index as usize }
-}
-
-/// Returns the item that a name or an index selects, with its index.
-#[inline(always)]
-fn child<'d>(step: &Step<'_>, value: Value<'d>) -> Option<(usize, Value<'d>)> {
-    match step {
-        Step::Name(name) => value.as_object()?.find(name),
-        Step::Index(index) => {
-            let array = value.as_array()?;
-            let index = from_end(*index, array.len());
-            Some((index, array.get(index)?))
-        }
-        _ => unreachable!("the step is a name or an index"),
-    }
 }
 
 /// Returns true if the steps of an operand can end at an element of an array.
@@ -119,21 +136,31 @@ pub(super) fn spend(work_left: &mut usize, work: usize) -> Result<(), Error> {
     Ok(())
 }
 
-struct Search<'d> {
+struct CachedPattern {
+    text: Vec<u8>,
+    /// `None` if the text is invalid.
+    pattern: Option<Pattern>,
+    compile_work: usize,
+}
+
+struct Search<'s, 'p, 'd> {
+    path: &'s Path<'p>,
     root: Value<'d>,
     work_left: usize,
     /// Memory that further results can use.
     bytes_left: usize,
     nesting: usize,
     dialect: Dialect,
-    /// The latest regular expressions by their text. `None` is an invalid one.
-    patterns: Vec<(Vec<u8>, Option<Pattern>)>,
+    /// The latest regular expressions.
+    patterns: Vec<CachedPattern>,
 }
 
-impl<'d> Search<'d> {
-    fn new(root: Value<'d>, limits: &Limits) -> Search<'d> {
-        let (work_left, dialect) = (limits.work(root), limits.dialect);
-        Search { root, work_left, bytes_left: limits.bytes, nesting: 0, dialect, patterns: Vec::new() }
+impl<'s, 'p, 'd> Search<'s, 'p, 'd> {
+    fn new(path: &'s Path<'p>, root: Value<'d>, limits: &Limits) -> Self {
+        let test_work = path.test_count.saturating_sub(1).saturating_mul(TEST_WORK_PER_BYTE * root.memory_bytes());
+        let work_left = limits.work(root).saturating_add(test_work.min(TEST_WORK_MAX));
+        let (bytes_left, dialect) = (limits.bytes, limits.dialect);
+        Search { path, root, work_left, bytes_left, nesting: 0, dialect, patterns: Vec::new() }
     }
 
     #[inline(always)]
@@ -175,7 +202,7 @@ impl<'d> Search<'d> {
             visit(value, location);
             return self.spend(bytes / 16);
         };
-        if !self.dialect.has_same_paths() && !has_same_meaning(steps, value, self.dialect) {
+        if !self.dialect.has_same_paths() && !has_same_meaning(self.path, steps, value, self.dialect) {
             return Err(Error::OtherMeaning);
         }
         let Some(container) = value.as_container() else { return Ok(()) };
@@ -184,7 +211,8 @@ impl<'d> Search<'d> {
             Step::Name(_) | Step::Index(_) | Step::Union(_) => {
                 let choices = if let Step::Union(choices) = step { choices } else { &steps[..1] };
                 self.spend(choices.len() * work_to_find(value))?;
-                let mut found = choices.iter().filter_map(|choice| child(choice, value));
+                let path = self.path;
+                let mut found = choices.iter().filter_map(|choice| path.child(choice, value));
                 found.try_for_each(|item| self.enter(rest, item, location, visit))
             }
             Step::Slice { .. } if container.is_object() => Ok(()),
@@ -221,7 +249,31 @@ impl<'d> Search<'d> {
             Filter::Exists(operand) => Ok(!self.values(operand, current)?.is_empty()),
             Filter::Compare(left, relation, right) => self.compare(left, *relation, right, current),
             Filter::NotEqual(left, right) => Ok(!self.compare(left, Relation::Equal, right, current)?),
+            Filter::OneOf(list) => self.is_listed(list, current),
+            Filter::NoneOf(list) => Ok(!self.is_listed(list, current)?),
         }
+    }
+
+    fn is_listed(&mut self, list: &List<'_>, current: Value<'d>) -> Result<bool, Error> {
+        let Some(value) = self.follow(&list.steps, current)? else { return Ok(false) };
+        self.spend(list.search_work())?;
+        for literal in list.candidates(value.view()) {
+            if self.relate(value.view(), Relation::Equal, literal)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the value that static steps select.
+    #[inline(always)]
+    fn follow(&mut self, steps: &[Step<'_>], mut value: Value<'d>) -> Result<Option<Value<'d>>, Error> {
+        for step in steps {
+            self.spend(work_to_find(value))?;
+            let Some((_, item)) = self.path.child(step, value) else { return Ok(None) };
+            value = item;
+        }
+        Ok(Some(value))
     }
 
     fn values<'a>(&mut self, operand: &'a Operand<'_>, current: Value<'d>) -> Result<OperandValues<'a>, Error>
@@ -248,11 +300,6 @@ impl<'d> Search<'d> {
         right: &Operand<'_>,
         current: Value<'d>,
     ) -> Result<bool, Error> {
-        let has_escape = |operand: &Operand<'_>| matches!(operand, Operand::String(Cow::Owned(_)));
-        // In Redis, a literal with a backslash or a quotation mark never matches. A replica must agree.
-        if relation == Relation::Matches && (has_escape(left) || has_escape(right)) {
-            return Ok(false);
-        }
         // Most filters compare one member with a literal.
         let (Operand::Current(steps), Some(literal)) = (left, right.literal()) else {
             return self.compare_all(left, relation, right, current);
@@ -260,12 +307,7 @@ impl<'d> Search<'d> {
         if !is_static(steps) {
             return self.compare_all(left, relation, right, current);
         }
-        let mut value = current;
-        for step in steps {
-            self.spend(work_to_find(value))?;
-            let Some((_, item)) = child(step, value) else { return Ok(false) };
-            value = item;
-        }
+        let Some(value) = self.follow(steps, current)? else { return Ok(false) };
         self.relate(value.view(), relation, literal)
     }
 
@@ -307,7 +349,7 @@ impl<'d> Search<'d> {
     fn relate(&mut self, left: View<'_>, relation: Relation, right: View<'_>) -> Result<bool, Error> {
         self.spend(1)?;
         let order = match (left, right) {
-            (View::Number(left), View::Number(right)) => left.compare(right),
+            (View::Number(left), View::Number(right)) => self.path.compare_numbers(left, right),
             (View::String(text), View::String(pattern)) if relation == Relation::Matches => {
                 return self.is_match(text, pattern);
             }
@@ -332,14 +374,20 @@ impl<'d> Search<'d> {
     /// An invalid pattern matches nothing.
     #[inline(never)]
     fn is_match(&mut self, text: &[u8], pattern: &[u8]) -> Result<bool, Error> {
-        self.spend(pattern.len() / 64)?;
-        let cached = self.patterns.iter().position(|(known, _)| known == pattern);
+        let cached = self.patterns.iter().position(|known| known.text == pattern);
+        self.spend(pattern.len() / 64 + cached.unwrap_or(0) / 2)?;
         if cached.is_none() {
+            let work_before = self.work_left;
             let compiled = Pattern::compile(pattern, &mut self.work_left)?;
-            self.patterns.truncate(CACHED_PATTERNS_MAX - 1);
-            self.patterns.insert(0, (pattern.to_vec(), compiled));
+            let compile_work = (work_before - self.work_left).max(COMPILE_WORK_MIN);
+            let mut total = compile_work;
+            self.patterns.retain(|known| {
+                total += known.compile_work;
+                total <= CACHED_PATTERN_WORK_MAX
+            });
+            self.patterns.insert(0, CachedPattern { text: pattern.to_vec(), pattern: compiled, compile_work });
         }
-        match &mut self.patterns[cached.unwrap_or(0)].1 {
+        match &mut self.patterns[cached.unwrap_or(0)].pattern {
             Some(pattern) => pattern.is_match(text, &mut self.work_left),
             None => Ok(false),
         }
