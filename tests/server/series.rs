@@ -20,6 +20,31 @@ fn digest(server: &Server) -> Reply {
 }
 
 #[test]
+fn a_label_with_the_name_of_an_option_stays_a_label_on_a_replica_and_after_a_restart() {
+    let directory = DataDirectory::new();
+    let (primary, replica) = (Server::start_on(&directory, OPTIONS), Server::start_with(OPTIONS));
+    follow(&replica, &primary);
+    let conversation = r#"
+        TS.CREATE a LABELS retention 30 mode IGNORE url /?p=2         => +OK
+        TS.MADD a 1 1 a 1000 2                                        => [:1 :1000]
+        TS.ALTER a LABELS Retention 7 count 1 filter 2 url /?p=2      => +OK
+        TS.ADD a 2000 3 LABELS on_duplicate never                     => :2000
+        TS.ADD a 2000 4 LABELS on_duplicate last                      => contains "BLOCK"
+        TS.ADD a 2000 4 LABELS x on_duplicate ON_DUPLICATE sum        => :2000
+        TS.RANGE a - +                                                => [[:1 +1] [:1000 +2] [:2000 +7]]
+        TS.INCRBY b 1 LABELS timestamp utc TIMESTAMP 5 encoding utf8  => :5
+        TS.ADD c 1 1 DUPLICATE_POLICY last LABELS url /?p IGNORE 5 5  => :1
+        TS.ADD c 2 2                                                  => :1
+        TS.MGET WITHLABELS FILTER url=/?p                             => [["c" [["url" "/?p"]] [:1 +1]]]
+        TS.MGET WITHLABELS FILTER encoding=utf8                       => [["b" [["timestamp" "utc"] ["encoding" "utf8"]] [:5 +1]]]
+        TS.MRANGE - + SELECTED_LABELS count filter count 1 FILTER url=/?p=2 => [["a" [["count" "1"] ["filter" "2"]] [[:1 +1]]]]
+    "#;
+    check(&mut primary.client(), conversation);
+    assert_in_sync(&primary, &replica);
+    assert_eq!(digest(&primary.kill_and_restart(&directory, OPTIONS)), digest(&replica));
+}
+
+#[test]
 fn samples_are_written_and_read() {
     let conversation = r#"
         TS.CREATE a RETENTION 100 LABELS room hall kind heat   => +OK

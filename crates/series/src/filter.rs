@@ -7,7 +7,8 @@
 //! | `a=` | no label `a` |
 //! | `a!=` | the label `a` |
 //!
-//! As in Redis 8.8, quotes and spaces are ordinary characters, and a value ends at the next separator.
+//! As in Redis 8.8, quotes and spaces are ordinary characters, and a name ends at the first `=` or `!=`. The whole
+//! rest is the value. Redis would cut it at the next `=` or `!`.
 
 use crate::{Error, Labels, check};
 
@@ -45,16 +46,15 @@ impl Filter {
 
 impl Condition {
     fn parse(text: &[u8]) -> Result<Self, Error> {
-        let negation = text.windows(2).position(|pair| pair == b"!=");
-        let equals_sign = negation.map(|at| at + 1).or(text.iter().position(|byte| *byte == b'='));
-        let is_list = text.get(equals_sign.ok_or(Error::Invalid)? + 1) == Some(&b'(');
-
-        let is_separator = |byte: &u8| *byte == b'=' || negation.is_some() && *byte == b'!';
-        let mut words = text.split(is_separator).filter(|word| !word.is_empty());
-        let name = words.next().ok_or(Error::Invalid)?.to_vec();
-        let values = match words.next() {
-            word if is_list => Some(parse_list(word.ok_or(Error::Invalid)?)?),
-            word => word.map(|value| vec![value.to_vec()]),
+        let equals_sign = text.iter().position(|byte| *byte == b'=').ok_or(Error::Invalid)?;
+        let (before, value) = (&text[..equals_sign], &text[equals_sign + 1..]);
+        let negation = before.strip_suffix(b"!");
+        let name = negation.unwrap_or(before).to_vec();
+        check(!name.is_empty())?;
+        let values = match value {
+            [] => None,
+            [b'(', ..] => Some(parse_list(value)?),
+            _ => Some(vec![value.to_vec()]),
         };
         Ok(match (values, negation) {
             (Some(values), None) => Self::OneOf { name, values },

@@ -211,6 +211,24 @@ fn buckets_equal_simple_sums_in_both_directions() {
 }
 
 #[test]
+fn first_and_last_are_the_same_in_reverse() {
+    let mut random = Random::new();
+    for round in 0..300 {
+        let timestamps: Vec<u64> = (0..150).filter(|_| random.below(9) == 0).collect();
+        let series = series_of(timestamps.into_iter().map(|time| (time, random.pick(&[time as f64, f64::NAN]))));
+        let aggregators = [Aggregator::Last, Aggregator::First, Aggregator::CountAll];
+        let forward =
+            aggregated(&aggregators[..1 + round % 3], Buckets::new(1 + random.below(20), 0).unwrap(), round % 2 == 0);
+        let rows_of = |query: &Query| -> Vec<String> {
+            series.range(query, None).unwrap().iter().map(|row| format!("{row:?}")).collect()
+        };
+        let count = 1 + random.below(12) as usize;
+        let expected: Vec<_> = rows_of(&forward).into_iter().rev().take(count).collect();
+        assert_eq!(rows_of(&Query { direction: Direction::Reverse, count, ..forward }), expected);
+    }
+}
+
+#[test]
 fn an_empty_bucket_has_the_average_of_the_line_between_its_neighbors() {
     let series = series_of([(3, 3.0), (40, f64::NAN), (71, 71.0), (200, 200.0)]);
     for (from, to, alignment) in [(44, 65, 0), (50, 150, 7), (80, 999, 3), (81, 82, 9)] {

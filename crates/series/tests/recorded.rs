@@ -79,6 +79,33 @@ fn words_of(rows: &Rows) -> Vec<String> {
     rows.iter().flat_map(row).collect()
 }
 
+/// Changes the `rows` of a query in reverse to those of Redis, which takes `first` and `last` in the order of its scan.
+fn exchange_first_and_last(series: &Series, mut query: Query, latest: Option<Sample>, rows: &mut [String]) {
+    let is_affected = |it: &Aggregator| matches!(it, Aggregator::First | Aggregator::Last);
+    let Some(aggregation) = query.aggregation.as_mut().filter(|it| it.aggregators.iter().any(is_affected)) else {
+        return;
+    };
+    let (wanted, width) = (aggregation.aggregators.clone(), aggregation.aggregators.len());
+    let exchanged = |it: &Aggregator| match it {
+        Aggregator::First => Aggregator::Last,
+        Aggregator::Last => Aggregator::First,
+        other => *other,
+    };
+    aggregation.aggregators = wanted.iter().map(exchanged).chain([Aggregator::First]).collect();
+    let mut carried = f64::NAN;
+    for (row, (_, values)) in rows.chunks_mut(1 + width).zip(series.range(&query, latest).unwrap().iter()) {
+        let has_number = !values[width].is_nan();
+        carried = if has_number { values[width] } else { carried };
+        for (column, aggregator) in wanted.iter().enumerate() {
+            match aggregator {
+                Aggregator::First => row[1 + column] = if has_number { values[column] } else { f64::NAN }.to_string(),
+                Aggregator::Last => row[1 + column] = carried.to_string(),
+                _ => {}
+            }
+        }
+    }
+}
+
 /// Returns the series that Redis has stored. The two programs divide the samples into different chunks.
 fn check_fields(series: &Series, expected: &[&str], line_number: u32) -> Series {
     let from_hex =
@@ -200,7 +227,12 @@ impl Keys {
                 sample.iter().flat_map(|it| [it.timestamp.to_string(), it.value.to_string()]).collect()
             }
             [name @ ("RANGE" | "REVRANGE"), key, ref options @ ..] => {
-                words_of(&self.0[key].range(&query(name, options), self.latest(key, options))?)
+                let (query, latest) = (query(name, options), self.latest(key, options));
+                let mut rows = words_of(&self.0[key].range(&query, latest)?);
+                if query.direction == Direction::Reverse {
+                    exchange_first_and_last(&self.0[key], query, latest, &mut rows);
+                }
+                rows
             }
             [name, ref options @ .., "GROUPBY", label, "REDUCE", reducer] => {
                 self.groups(&query(name, options), label, reducer)?
@@ -215,6 +247,31 @@ impl Keys {
     }
 }
 
+/// Returns true if Redis takes a character of the value for a separator, or takes the value for a missing name.
+fn is_cut_by_redis(condition: &str) -> bool {
+    condition.split_once('=').is_some_and(|(name, value)| {
+        matches!(name, "" | "!") && !value.is_empty()
+            || value.contains('=')
+            || name.ends_with('!') && value.contains('!')
+    })
+}
+
+#[test]
+fn the_value_of_a_filter_is_the_whole_text_after_its_name() {
+    let values = ["/list?page=2", "/list?page", "YQ==", "YQ", "=1", "1", "a!=b", "hi!", "hi"];
+    let matches = |condition: String, value: &str| {
+        let labels = Labels::new([(&b"all"[..], &b"1"[..]), (b"x!y", value.as_bytes())]).unwrap();
+        Filter::parse([b"all=1", condition.as_bytes()]).unwrap().matches(&labels)
+    };
+    for (wanted, value) in values.iter().flat_map(|wanted| values.map(|value| (*wanted, value))) {
+        for text in [wanted.to_owned(), format!("(no=no,{wanted})")] {
+            assert_eq!(matches(format!("x!y={text}"), value), wanted == value, "{text} {value}");
+            assert_eq!(matches(format!("x!y!={text}"), value), wanted != value, "{text} {value}");
+        }
+    }
+    assert_eq!(Filter::parse([&b"a=1"[..], b"=a"]), Err(Error::Invalid));
+}
+
 #[test]
 fn replies_and_stored_values_equal_those_of_redis() {
     let path = std::env::var("CAIRN_SERIES_VALUES").unwrap_or("tests/redis-8.8-values.txt".into());
@@ -224,6 +281,11 @@ fn replies_and_stored_values_equal_those_of_redis() {
         let [command, expected] = [command, reply].map(|text| text.split_whitespace().collect::<Vec<_>>());
         if let ["SAVE", key] = command[..] {
             *keys.get(key) = check_fields(keys.get(key), &expected, line_number);
+            continue;
+        }
+        if let ["QUERYINDEX", .., condition] = command[..]
+            && is_cut_by_redis(condition)
+        {
             continue;
         }
         let found = keys.run(&command).unwrap_or_else(|error| vec![format!("{error:?}")]);

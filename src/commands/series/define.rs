@@ -3,6 +3,7 @@
 use cairn_series::{CompactionPolicy, DuplicatePolicy, Encoding, Ignore, Labels, Series, Settings};
 
 use super::copies::watch_expired_samples;
+use super::labels::WriteWords;
 use super::operation::store_new;
 use super::options::{SETTING_OPTIONS, parse_settings};
 use super::{MISSING, find, links};
@@ -43,23 +44,29 @@ fn default_settings(config: &Config) -> Settings {
 
 /// Replicas get each setting, because they can have another configuration.
 fn create_with(cx: &mut Cx<'_>, key: &[u8], settings: Settings) -> CommandResult {
-    let Settings { retention_ms, chunk_bytes, encoding, duplicate_policy, ignore, labels } = settings.clone();
-    store_new(cx, key, Series::new(settings)?)?;
+    store_new(cx, key, Series::new(settings.clone())?)?;
     note_key_like_option(cx, key, &SETTING_OPTIONS);
-    let (encoding, policy) = (encoding.name(), duplicate_policy.expect("a new series has a policy").name());
+    with_command("TS.CREATE", key, &settings, |command| add_replica_command(cx, command));
+    Ok(())
+}
+
+/// Calls `visit` with a command that has each setting. Redis takes the first word with the name of an option, so no
+/// label can change a setting.
+fn with_command(name: &str, key: &[u8], settings: &Settings, visit: impl FnOnce(&[&[u8]])) {
+    let Settings { retention_ms, chunk_bytes, encoding, duplicate_policy, ignore, labels } = settings;
+    let (encoding, policy) = (encoding.name(), duplicate_policy.expect("the caller has chosen a policy").name());
     let options = format!(
         "RETENTION {retention_ms} CHUNK_SIZE {chunk_bytes} ENCODING {encoding} DUPLICATE_POLICY {policy} IGNORE {} {} \
          LABELS",
         ignore.time_ms,
         format_double(ignore.value)
     );
-    let words = [&b"TS.CREATE"[..], key].into_iter().chain(options.split(' ').map(str::as_bytes));
-    add_replica_command(cx, &words.chain(labels.iter().flat_map(|(name, value)| [name, value])).collect::<Vec<_>>());
-    Ok(())
+    let words = [name.as_bytes(), key].into_iter().chain(options.split(' ').map(str::as_bytes));
+    visit(&words.chain(labels.iter().flat_map(|(name, value)| [name, value])).collect::<Vec<_>>());
 }
 
 /// Creates a series for its first sample, with the destinations of `ts-compaction-policy`.
-pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: &[&[u8]]) -> CommandResult {
+pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: WriteWords<'_>) -> CommandResult {
     let (key, defaults) = (args[1], cx.write_defaults(default_settings));
     let settings = parse_settings(args, options, defaults.clone())?;
     let policy = cx.write_defaults(|config| CompactionPolicy::parse(config.ts_compaction_policy.as_bytes()));
@@ -91,7 +98,7 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: &[&[u8
 
 /// TS.CREATE key [option ...]
 pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let settings = parse_settings(args, &args[2..], cx.write_defaults(default_settings))?;
+    let settings = parse_settings(args, WriteWords::new(cx, &args[2..], None), cx.write_defaults(default_settings))?;
     if cx.keyspace.exists(args[1]) {
         return Err(ReplyError::new("ERR TSDB: key already exists"));
     }
@@ -104,8 +111,13 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// TS.ALTER key [option ...]
 pub fn alter(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let old = find(cx, args[1]).map(|series| series.settings().clone());
-    let settings = parse_settings(args, &args[2..], old.clone().unwrap_or_default())?;
-    let settings = Settings { encoding: old?.encoding, ..settings };
+    let words = WriteWords::new(cx, &args[2..], None);
+    let settings = parse_settings(args, words, old.clone().unwrap_or_default())?;
+    let mut settings = Settings { encoding: old?.encoding, ..settings };
+    if words.is_misread_by_redis() {
+        settings.duplicate_policy.get_or_insert_with(|| cx.write_defaults(default_policy));
+        with_command("TS.ALTER", args[1], &settings, |command| cx.keyspace.effect.set(cx.keyspace.db, command));
+    }
     if args.len() > 2 {
         let outcome = watch_expired_samples(cx, args[1], None, |cx| {
             cx.keyspace.edit(args[1], ValueType::TimeSeries, |entry| (1, series::alter(entry, settings)))

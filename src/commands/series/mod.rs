@@ -6,6 +6,7 @@
 mod copies;
 pub mod define;
 pub mod delete;
+mod labels;
 pub mod links;
 mod operation;
 mod options;

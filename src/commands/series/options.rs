@@ -5,21 +5,18 @@ use cairn_series::{
     Labels, Query, Settings, TIMESTAMP_MAX,
 };
 
+use super::labels::{Split, WriteWords, selected_count};
 use super::wrong_arity;
 use crate::base::double::{parse_bound, parse_double};
 use crate::base::number::parse_i64;
 use crate::commands::arguments::{is_word, words_after};
 use crate::resp::ReplyError;
 
-/// The words that end the list of SELECTED_LABELS.
-const RANGE_OPTIONS: [&str; 8] =
-    ["LATEST", "COUNT", "ALIGN", "AGGREGATION", "FILTER_BY_TS", "FILTER_BY_VALUE", "WITHLABELS", "GROUPBY"];
-
 /// The options that [`parse_settings`] reads.
 pub(super) const SETTING_OPTIONS: [&str; 7] =
     ["LABELS", "RETENTION", "CHUNK_SIZE", "ENCODING", "UNCOMPRESSED", "DUPLICATE_POLICY", "IGNORE"];
 
-const SELECTED_LABELS_MAX: usize = 50;
+const SELECTED_LABELS_MAX: usize = 1000;
 
 pub(super) fn error(text: &str) -> ReplyError {
     ReplyError::Text(format!("ERR TSDB: {text}").into())
@@ -59,19 +56,20 @@ pub(super) fn parse_span(from: &[u8], to: &[u8]) -> Result<(u64, u64), ReplyErro
     Ok((from, if to == b"+" { TIMESTAMP_MAX } else { parse_time(to).ok_or_else(|| error("wrong toTimestamp"))? }))
 }
 
-pub(super) fn parse_policy(words: &[&[u8]]) -> Result<DuplicatePolicy, ReplyError> {
-    let name = words.first().ok_or_else(|| error("Couldn't parse DUPLICATE_POLICY"))?;
+pub(super) fn parse_policy(name: Option<&[u8]>) -> Result<DuplicatePolicy, ReplyError> {
+    let name = name.ok_or_else(|| error("Couldn't parse DUPLICATE_POLICY"))?;
     DuplicatePolicy::from_name(name).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
 }
 
 /// Returns `settings` with the changes that the options make.
 pub(super) fn parse_settings(
     args: &[&[u8]],
-    options: &[&[u8]],
+    words: WriteWords<'_>,
     mut settings: Settings,
 ) -> Result<Settings, ReplyError> {
     let integer = |words: &[&[u8]]| parse_i64(words.first()?);
-    if let Some(words) = words_after(options, "LABELS") {
+    let Split { options, labels } = &words.split();
+    if let Some(words) = labels {
         let pairs = words.as_chunks().0.iter().map(|[name, value]| (*name, *value));
         settings.labels = Labels::new(pairs).map_err(|_| error("Couldn't parse LABELS"))?;
     }
@@ -94,7 +92,7 @@ pub(super) fn parse_settings(
         settings.encoding = Encoding::Uncompressed;
     }
     if let Some(words) = words_after(options, "DUPLICATE_POLICY") {
-        settings.duplicate_policy = Some(parse_policy(words)?);
+        settings.duplicate_policy = Some(parse_policy(words.first().copied())?);
     }
     if let Some(words) = words_after(options, "IGNORE") {
         let limits = integer(words).zip(words.get(1).and_then(|text| parse_double(text)));
@@ -170,7 +168,7 @@ impl<'a> ReadOptions<'a> {
                 b"ALIGN" => alignment = Some(next()?),
                 b"BUCKETTIMESTAMP" => timestamp = Some(next()?),
                 b"EMPTY" => (reports_empty, used_count) = (true, 0),
-                option => used_count = options.parse_option(option, rest)?,
+                option => used_count = options.parse_option(option, word, rest)?,
             }
             words = &rest[used_count..];
         }
@@ -196,8 +194,8 @@ impl<'a> ReadOptions<'a> {
         Ok(options)
     }
 
-    /// Returns the number of words in `rest` that belong to the option.
-    fn parse_option(&mut self, option: &[u8], rest: &'a [&'a [u8]]) -> Result<usize, ReplyError> {
+    /// Returns the number of words in `rest` that belong to the option. `option` is `word` in capital letters.
+    fn parse_option(&mut self, option: &[u8], word: &[u8], rest: &'a [&'a [u8]]) -> Result<usize, ReplyError> {
         let both = || Err(error("cannot accept WITHLABELS and SELECT_LABELS together"));
         match (option, self.labels) {
             (b"LATEST", _) => self.is_latest = true,
@@ -223,7 +221,7 @@ impl<'a> ReadOptions<'a> {
             (b"WITHLABELS", ShownLabels::Selected(_)) | (b"SELECTED_LABELS", ShownLabels::All) => return both(),
             (b"WITHLABELS", _) => self.labels = ShownLabels::All,
             (b"SELECTED_LABELS", _) => {
-                let count = rest.iter().take_while(|word| !RANGE_OPTIONS.iter().any(|it| is_word(word, it))).count();
+                let count = selected_count(word, rest);
                 self.labels = ShownLabels::Selected(&rest[..count]);
                 return match count {
                     0 => Err(error("SELECT_LABELS should have at least 1 parameter")),

@@ -6,6 +6,7 @@ use cairn_series::{
     Series,
 };
 
+use super::labels::words_after_filter;
 use super::options::{ReadOptions, ShownLabels, error};
 use super::read::{
     REPLY_TOO_LARGE, SHORT_COST_MAX, limit_rows, memory_for_rows, write_all_labels, write_labels, write_newest,
@@ -84,17 +85,19 @@ impl<'a> Selection<'a> {
         let conditions = match (kind, args) {
             (Kind::Keys, [_, conditions @ ..]) => conditions,
             (Kind::Newest, [_, words @ ..]) => {
-                let conditions = words_after(words, "FILTER").ok_or_else(|| wrong_arity(args))?;
+                let conditions = words_after_filter(words).ok_or_else(|| wrong_arity(args))?;
                 options = ReadOptions::parse(args, [b"-", b"+"], before(words, conditions), Direction::Forward)?;
                 conditions
             }
             (Kind::Range | Kind::ReverseRange, [_, from, to, words @ ..]) => {
                 let direction = if kind == Kind::Range { Direction::Forward } else { Direction::Reverse };
-                let rest = words_after(words, "FILTER");
+                let rest = words_after_filter(words);
                 let option_words = rest.map_or(words, |rest| before(words, rest));
                 options = ReadOptions::parse(args, [from, to], option_words, direction)?;
                 let rest = rest.ok_or_else(|| error("missing FILTER argument"))?;
-                if words_after(option_words, "GROUPBY").is_some() {
+                let is_label =
+                    matches!(options.labels, ShownLabels::Selected(names) if words_after(names, "GROUPBY").is_some());
+                if !is_label && words_after(option_words, "GROUPBY").is_some() {
                     return Err(error("GROUPBY should always come after filter"));
                 }
                 let group_words = words_after(rest, "GROUPBY");

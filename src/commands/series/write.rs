@@ -6,13 +6,13 @@ use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
 use super::copies::{flag_imported_series, is_accepted, note_other_series_result, note_refused_sample, write_error};
 use super::define::{create_for_sample, default_policy};
+use super::labels::{ON_DUPLICATE, TIMESTAMP, WriteWords};
 use super::links::{self, Links};
 use super::operation::Operation;
 use super::options::{parse_policy, parse_timestamp, parse_value};
 use super::{WRONG_TYPE, find, peek, wrong_arity};
 use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
-use crate::commands::arguments::{value_after, words_after};
 use crate::commands::redis_copies::note_key_like_option;
 use crate::config::special_values::KeyspaceEvents;
 use crate::execution::effects::{add_replica_command, reserve_log_space};
@@ -52,25 +52,31 @@ fn store(cx: &mut Cx<'_>, key: &[u8], sample: Sample, policy: DuplicatePolicy) -
     links::apply_results(cx, key, outcome.rules).map(|()| outcome.ignored)
 }
 
-fn policy_of(series: &Series, options: &[&[u8]]) -> Result<Option<DuplicatePolicy>, ReplyError> {
-    let given = words_after(options, "ON_DUPLICATE").map(parse_policy).transpose()?;
+#[inline]
+fn policy_of(series: &Series, options: WriteWords<'_>) -> Result<Option<DuplicatePolicy>, ReplyError> {
+    let given = options.own_argument().map(parse_policy).transpose()?;
     Ok(given.or(series.settings().duplicate_policy))
 }
 
 /// TS.ADD key timestamp value [option ...]
 pub fn add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, sample) = (args[1], parse_sample(args[2], args[3], cx.keyspace.wall_ms)?);
-    let ignored = match add_within_buckets(cx, key, sample, &args[4..])? {
-        // The command itself is its effect.
-        Attempt::Stored(_) => {
+    let options = WriteWords::new(cx, &args[4..], Some(ON_DUPLICATE));
+    let ignored = match add_within_buckets(cx, key, sample, options)? {
+        // Usually, the command itself is its effect.
+        Attempt::Stored(policy) => {
             note_key_like_option(cx, key, &["ON_DUPLICATE"]);
-            if args[2] == b"*" {
+            if options.mentions_own_option() && options.is_misread_by_redis() {
+                let timestamp = DecimalText::new(sample.timestamp as i64);
+                let effect = [b"TS.ADD", key, timestamp.as_bytes(), args[3], b"ON_DUPLICATE", policy.name().as_bytes()];
+                cx.keyspace.effect.set(cx.keyspace.db, &effect);
+            } else if args[2] == b"*" {
                 cx.keyspace.effect.replace_argument(2, DecimalText::new(sample.timestamp as i64).as_bytes());
             }
             None
         }
         Attempt::Ignored { newest_timestamp } => Some(newest_timestamp),
-        Attempt::Unhandled => add_with_links(cx, args, sample)?,
+        Attempt::Unhandled => add_with_links(cx, args, options, sample)?,
     };
     cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add", key);
     cx.reply.unsigned(ignored.unwrap_or(sample.timestamp));
@@ -90,7 +96,12 @@ enum Attempt {
 
 /// Handles the usual sample with one lookup. The caller gives the log and the replicas its effect.
 #[inline(always)]
-fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[u8]]) -> Result<Attempt, ReplyError> {
+fn add_within_buckets(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    sample: Sample,
+    options: WriteWords<'_>,
+) -> Result<Attempt, ReplyError> {
     let mut may_differ_in_redis = false;
     let edited = cx.keyspace.edit(key, ValueType::TimeSeries, |entry| {
         let series = series_mut(entry);
@@ -118,8 +129,13 @@ fn add_within_buckets(cx: &mut Cx<'_>, key: &[u8], sample: Sample, options: &[&[
     Ok(attempt)
 }
 
-fn add_with_links(cx: &mut Cx<'_>, args: &[&[u8]], sample: Sample) -> Result<Option<u64>, ReplyError> {
-    let (key, options) = (args[1], &args[4..]);
+fn add_with_links(
+    cx: &mut Cx<'_>,
+    args: &[&[u8]],
+    options: WriteWords<'_>,
+    sample: Sample,
+) -> Result<Option<u64>, ReplyError> {
+    let key = args[1];
     let policy = if let Some(series) = peek(cx, key) {
         let policy = policy_of(series, options)?.unwrap_or_else(|| cx.write_defaults(default_policy));
         prepare(cx, args, [(key, sample.timestamp)].into_iter())?;
@@ -175,7 +191,7 @@ fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec
     let (key, sample) = (triple[0], parse_sample(triple[1], triple[2], cx.keyspace.wall_ms)?);
     // A series without a policy uses that of this server. Replicas must then get it with the sample.
     let mut server_policy = None;
-    let ignored = match add_within_buckets(cx, key, sample, &[])? {
+    let ignored = match add_within_buckets(cx, key, sample, WriteWords::new(cx, &[], None))? {
         Attempt::Stored(policy) => {
             Operation::Add(sample, policy).log(cx, key);
             None
@@ -210,9 +226,9 @@ pub fn decrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     increment(cx, args, -1.0, "ts.decrby")
 }
 
-fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Result<u64, ReplyError> {
+fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: WriteWords<'_>) -> Result<u64, ReplyError> {
     let now_ms = cx.keyspace.wall_ms;
-    let text = value_after(options, "TIMESTAMP").unwrap_or(b"*");
+    let text = options.own_argument().map_or(&b"*"[..], Option::unwrap_or_default);
     if text == b"*" && is_accepted(cx) {
         // The time of the increment is unknown. The clock of its server can be ahead of this one.
         flag_imported_series(cx, key);
@@ -231,7 +247,7 @@ fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: &[&[u8]]) -> Res
 }
 
 fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) -> CommandResult {
-    let (key, options) = (args[1], &args[3..]);
+    let (key, options) = (args[1], WriteWords::new(cx, &args[3..], Some(TIMESTAMP)));
     let exists = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.is_some();
     let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
     let timestamp = timestamp_of_increment(cx, key, options)?;

@@ -2,6 +2,8 @@
 //!
 //! EMPTY adds the buckets between selected samples. With a time-weighted average, it also adds buckets at both ends
 //! of the range, as far as the series has numbers on both sides.
+//! A query in reverse has the same rows as one that goes forward. So a bucket without numbers gets its `last`
+//! from an older bucket, which comes later in reverse.
 //! Methods return `Break` when the query has all its rows.
 
 use std::ops::{ControlFlow, Range};
@@ -9,7 +11,7 @@ use std::ops::{ControlFlow, Range};
 use crate::accumulator::{Accumulator, canonical};
 use crate::curve::line_average;
 use crate::storage::{Finder, Samples};
-use crate::{Aggregation, Direction, Query, Rows, Sample};
+use crate::{Aggregation, Aggregator, Direction, Query, Rows, Sample};
 
 pub(super) struct Aggregating<'a> {
     query: &'a Query,
@@ -41,7 +43,12 @@ impl<'a> Aggregating<'a> {
         samples: &'a Samples,
         rows: &'a mut Rows,
     ) -> Self {
-        let accumulators: Vec<_> = aggregation.aggregators.iter().copied().map(Accumulator::new).collect();
+        let in_scan_order = |aggregator: &Aggregator| match (query.direction, *aggregator) {
+            (Direction::Reverse, Aggregator::First) => Aggregator::Last,
+            (Direction::Reverse, Aggregator::Last) => Aggregator::First,
+            (_, aggregator) => aggregator,
+        };
+        let accumulators: Vec<_> = aggregation.aggregators.iter().map(in_scan_order).map(Accumulator::new).collect();
         let uses_neighbors = accumulators.iter().any(Accumulator::uses_neighbors);
         let neighbors = uses_neighbors.then(|| Neighbors { finder: Finder::new(samples), known: None });
         Self { query, aggregation, rows, accumulators, current: None, neighbors }
@@ -127,7 +134,9 @@ impl<'a> Aggregating<'a> {
     }
 
     fn add_empty_rows(&mut self, mut indexes: Range<u64>) -> ControlFlow<()> {
-        while let Some(index) = if self.is_forward() { indexes.next() } else { indexes.next_back() } {
+        while let Some(index) = if self.is_forward() { indexes.next() } else { indexes.next_back() }
+            && self.rows.len() < self.query.count
+        {
             self.add_row(&self.aggregation.buckets.get(index), None)?;
         }
         ControlFlow::Continue(())
@@ -139,16 +148,41 @@ impl<'a> Aggregating<'a> {
             return ControlFlow::Continue(());
         }
         let [entry, exit] = self.edges(bucket);
+        let is_awaited = !self.is_forward() && self.complete_newer_rows(exit);
+        if self.rows.len() == self.query.count {
+            return if is_awaited { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+        }
         self.rows.timestamps.push(self.aggregation.row_timestamp(bucket.start));
-        for accumulator in &self.accumulators {
+        for (accumulator, aggregator) in self.accumulators.iter().zip(&self.aggregation.aggregators) {
             self.rows.values.push(match &mut self.neighbors {
+                _ if *aggregator == Aggregator::First && !accumulator.has_samples => f64::NAN,
                 Some(neighbors) if accumulator.uses_neighbors() && !accumulator.has_samples => {
                     neighbors.average(entry.min(exit), entry.max(exit))
                 }
                 _ => accumulator.value(exit, neighbor),
             });
         }
-        if self.rows.len() == self.query.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if self.rows.len() == self.query.count && !is_awaited {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    /// For a query in reverse, gives the `last` of the current bucket to the newer rows that lack one. Returns true if
+    /// this bucket has no number either, so that an older bucket must give it.
+    fn complete_newer_rows(&mut self, exit: u64) -> bool {
+        let (width, mut is_awaited) = (self.accumulators.len(), false);
+        for (column, accumulator) in self.accumulators.iter().enumerate() {
+            if self.aggregation.aggregators[column] != Aggregator::Last {
+                continue;
+            } else if accumulator.has_samples {
+                let newer = self.rows.values.chunks_exact_mut(width).rev().map(|row| &mut row[column]);
+                newer.take_while(|value| value.is_nan()).for_each(|value| *value = accumulator.value(exit, None));
+            }
+            is_awaited |= !accumulator.has_samples;
+        }
+        is_awaited
     }
 }
 

@@ -64,7 +64,7 @@ impl Query {
     }
 
     /// Returns the query that [`crate::Series::range_for_group`] runs. Redis computes the buckets of a group forward,
-    /// even for a query in reverse. That changes `first` and `last`.
+    /// even for a query in reverse.
     pub fn for_member(&self) -> Cow<'_, Query> {
         match (self.direction, &self.aggregation) {
             (Direction::Reverse, Some(_)) => {
