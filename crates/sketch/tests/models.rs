@@ -100,6 +100,29 @@ fn quantiles_are_near_the_true_ones_and_queries_change_nothing() {
 }
 
 #[test]
+fn a_query_between_writes_has_the_result_of_a_real_merge() {
+    for (compression, distinct_count) in [(1, 1 << 20), (3, 5), (20, 1 << 20), (100, 300), (300, 1 << 20)] {
+        let mut digest = TDigest::new(compression, ANY_ROOM).unwrap();
+        for (step, number) in numbers().take(4000).enumerate() {
+            let value = (number % distinct_count) as f64 / 7.0;
+            digest.add(&[value]).unwrap();
+            // Some queries follow many new values.
+            if step % 500 < 40 && step > 100 || number % 4 == 0 {
+                continue;
+            }
+            // The form for Redis has only merged centroids.
+            let merged: TDigest = load(&fields_of(&digest, Reader::Redis), Reader::Redis).unwrap();
+            let share = (number % 1001) as f64 / 1000.0;
+            let [found, expected] = [&digest, &merged].map(|digest| {
+                let values = digest.distribution().unwrap();
+                [values.quantile(share), values.share_below(value), values.trimmed_mean(share / 2.0, 0.9)]
+            });
+            assert_eq!(found, expected, "compression {compression}, step {step}");
+        }
+    }
+}
+
+#[test]
 fn huge_values_give_finite_quantiles() {
     let mut digest = TDigest::new(2, ANY_ROOM).unwrap();
     numbers().take(999).for_each(|number| digest.add(&[[f64::MAX, f64::MIN, 0.0, -0.0][number as usize % 4]]).unwrap());

@@ -3,12 +3,12 @@
 //! Think of all values in their order, each with the width 1. A centroid is at the middle of its values, and the
 //! distribution is a straight line between two centroids. But a single value, such as the minimum, is exact.
 
-use super::Centroid;
+use super::view::{Group, View};
 
 /// The values of a digest that is not empty.
 #[derive(Clone, Copy)]
 pub struct Distribution<'a> {
-    pub(super) centroids: &'a [Centroid],
+    pub(super) view: &'a View,
     pub(super) total: f64,
     pub min: f64,
     pub max: f64,
@@ -34,17 +34,14 @@ impl Distribution<'_> {
         self.total as u64
     }
 
-    /// Returns each centroid with the number of values before it.
-    fn with_starts(&self) -> impl Iterator<Item = (f64, Centroid)> {
-        self.centroids.iter().scan(0.0, |end, it| Some((std::mem::replace(end, *end + it.weight), *it)))
-    }
-
-    /// Returns the lines from the place 0 to the total.
-    fn lines(&self) -> impl Iterator<Item = Line> {
-        let inner = self.with_starts().flat_map(|(start, Centroid { mean, weight })| {
-            let places = if weight == 1.0 { [start, start + 1.0] } else { [start + weight / 2.0; 2] };
-            places.map(|place| (place, mean))
-        });
+    /// Returns the lines up to the total, from those that lead to the group with this index. The first line is
+    /// valid only if the index is 0 or 1. Otherwise it ends before this group.
+    fn lines_near(&self, index: usize) -> impl Iterator<Item = Line> {
+        let inner =
+            self.view.groups()[index.saturating_sub(1)..].iter().flat_map(|group @ &Group { start, weight, .. }| {
+                let places = if weight == 1.0 { [start, start + 1.0] } else { [start + weight / 2.0; 2] };
+                places.map(|place| (place, self.view.mean(group)))
+            });
         let is_inside = |(place, _): &(f64, f64)| (1.0..=self.total - 1.0).contains(place);
         let end = [((self.total - 1.0).max(1.0), self.max), (self.total, self.max)];
         let corners = [(1.0, self.min)].into_iter().chain(inner.filter(is_inside)).chain(end);
@@ -55,24 +52,27 @@ impl Distribution<'_> {
     }
 
     fn value_at(&self, place: f64) -> f64 {
-        let line = self.lines().find(|line| place < line.places[1]);
+        let index = self.view.groups().partition_point(|group| group.start <= place).saturating_sub(1);
+        let line = self.lines_near(index).find(|line| place < line.places[1]);
         line.map_or(self.max, |line| interpolate(place, line.places, line.values))
     }
 
     /// Returns the number of smaller values, plus half the number of equal ones.
     fn place_of(&self, value: f64) -> f64 {
-        let mut equal = self.with_starts().filter(|(_, centroid)| centroid.mean == value);
+        let groups = self.view.groups();
+        let index = groups.partition_point(|group| self.view.mean(group) < value);
+        let mut equal = groups[index..].iter().take_while(|group| self.view.mean(group) == value);
         if value < self.min {
             0.0
         } else if value > self.max {
             self.total
-        } else if let Some(first @ (start, _)) = equal.next() {
-            let (last_start, last) = equal.last().unwrap_or(first);
-            (start + last_start + last.weight) / 2.0
+        } else if let Some(first) = equal.next() {
+            let last = equal.last().unwrap_or(first);
+            (first.start + last.start + last.weight) / 2.0
         } else if value == self.min {
             0.5
         } else {
-            let line = self.lines().find(|line| value < line.values[1]);
+            let line = self.lines_near(index).find(|line| value < line.values[1]);
             line.map_or(self.total - 0.5, |line| interpolate(value, line.values, line.places))
         }
     }
@@ -112,6 +112,6 @@ impl Distribution<'_> {
         let (first, end) = ((low * self.total).floor(), (high * self.total).ceil());
         let share_of =
             |start: f64, weight: f64| ((start + weight).min(end) - start.max(first)).max(0.0) / (end - first);
-        self.with_starts().map(|(start, centroid)| centroid.mean * share_of(start, centroid.weight)).sum()
+        self.view.groups().iter().map(|group| self.view.mean(group) * share_of(group.start, group.weight)).sum()
     }
 }

@@ -1,7 +1,8 @@
 //! A t-digest, after Dunning and Ertl. A *centroid* stands for some values by their mean and their number, its *weight*.
 //! Centroids near the two ends have small weights, so extreme quantiles are the most exact.
 //!
-//! New values wait in a buffer until it is full. A query merges them into a copy, so it does not change the digest.
+//! New values wait in a buffer until it is full. A query reads a view of their merge (`view.rs`), so it does not
+//! change the digest.
 //!
 //! ```text
 //! stored  compression; minimum; maximum; capacity; merged centroids; waiting centroids; merges; merged weight;
@@ -10,12 +11,13 @@
 //! The form of Redis counts the waiting centroids, but does not have their means and weights.
 
 mod distribution;
+mod view;
 
 use std::borrow::Cow;
 use std::f64::consts::PI;
-use std::sync::OnceLock;
 
 pub use self::distribution::Distribution;
+use self::view::Cache;
 use crate::{Cells, Error, Field, Reader, Room, Sketch, Source, check, reserve};
 
 /// A double is exact for integers up to this one.
@@ -29,6 +31,37 @@ struct Centroid {
     weight: f64,
 }
 
+impl Centroid {
+    /// `next` must not have a lower mean.
+    fn join(self, next: Centroid) -> Centroid {
+        let weight = self.weight + next.weight;
+        let mean = self.mean + (next.mean - self.mean) * next.weight / weight;
+        // The difference of two huge means can overflow.
+        let safe_mean = || self.mean * (self.weight / weight) + next.mean * (next.weight / weight);
+        Centroid { mean: if mean.is_finite() { mean } else { safe_mean() }.clamp(self.mean, next.mean), weight }
+    }
+}
+
+/// The weight that a joined centroid can have at its quantile.
+#[derive(Clone, Copy)]
+struct WeightLimit {
+    total: f64,
+    /// A lower scale allows higher weights.
+    scale: f64,
+}
+
+impl WeightLimit {
+    fn new(total: f64, compression: u32) -> WeightLimit {
+        WeightLimit { total, scale: f64::from(compression) / (2.0 * PI * total * libm::log(total)) }
+    }
+
+    #[inline]
+    fn allows(self, weight_before: f64, weight: f64) -> bool {
+        let has_room = |share: f64| weight * self.scale <= share * (1.0 - share);
+        has_room(weight_before / self.total) && has_room((weight_before + weight) / self.total)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct TDigest {
     compression: u32,
@@ -40,8 +73,7 @@ pub struct TDigest {
     merged_weight: f64,
     waiting_weight: f64,
     merge_count: u64,
-    /// The result of a merge, from the first query until the next change.
-    cache: OnceLock<Vec<Centroid>>,
+    cache: Cache,
 }
 
 impl PartialEq for TDigest {
@@ -69,7 +101,7 @@ impl TDigest {
             merged_weight: 0.0,
             waiting_weight: 0.0,
             merge_count: 0,
-            cache: OnceLock::new(),
+            cache: Cache::default(),
         };
         reserve(0, &[digest.capacity() as u64, size_of::<Centroid>() as u64], room).map(|_| digest)
     }
@@ -113,7 +145,9 @@ impl TDigest {
     pub fn add_digest(&mut self, other: &TDigest) -> Result<(), Error> {
         self.check_weight(other.total_weight())?;
         self.merge();
-        other.merged().iter().for_each(|centroid| self.push(*centroid));
+        let mut other = other.clone();
+        other.merge();
+        other.centroids.iter().for_each(|centroid| self.push(*centroid));
         (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
         Ok(())
     }
@@ -129,7 +163,7 @@ impl TDigest {
         } else if count == self.centroids.capacity() {
             self.centroids.reserve_exact(count.max(4).min(capacity - count));
         }
-        self.cache.take();
+        self.cache.outdate();
         self.centroids.push(centroid);
         self.waiting_weight += centroid.weight;
         (self.min, self.max) = (self.min.min(centroid.mean), self.max.max(centroid.mean));
@@ -147,19 +181,7 @@ impl TDigest {
         merge_centroids(&mut self.centroids, total, self.compression);
         (self.merged_count, self.merged_weight, self.waiting_weight) = (self.centroids.len(), total, 0.0);
         self.merge_count = self.merge_count.saturating_add(1);
-        self.cache.take();
-    }
-
-    fn merged(&self) -> &[Centroid] {
-        if self.merged_count == self.centroids.len() {
-            return &self.centroids;
-        }
-        self.cache.get_or_init(|| {
-            let mut copy = self.centroids.clone();
-            merge_centroids(&mut copy, self.total_weight(), self.compression);
-            copy.shrink_to_fit();
-            copy
-        })
+        self.cache = Cache::default();
     }
 
     /// Repairs the centroids that Redis has stored.
@@ -180,8 +202,8 @@ impl TDigest {
 
     /// Returns `None` if the digest is empty.
     pub fn distribution(&self) -> Option<Distribution<'_>> {
-        let centroids = Some(self.merged()).filter(|centroids| !centroids.is_empty())?;
-        Some(Distribution { centroids, total: self.total_weight(), min: self.min, max: self.max })
+        let (total, min, max) = (self.total_weight(), self.min, self.max);
+        (!self.centroids.is_empty()).then(|| Distribution { view: self.cache.view(self), total, min, max })
     }
 }
 
@@ -193,30 +215,22 @@ fn capacity_for(compression: u32) -> usize {
 fn merge_centroids(centroids: &mut Vec<Centroid>, total: f64, compression: u32) {
     // A stable sort gives the same order with each release of the standard library.
     centroids.sort_by(|one, other| one.mean.total_cmp(&other.mean));
-    let mut scale = f64::from(compression) / (2.0 * PI * total * libm::log(total));
-    join_neighbors(centroids, total, scale);
+    let mut limit = WeightLimit::new(total, compression);
+    join_neighbors(centroids, limit);
     // With a low compression and a huge total, too many centroids can remain.
     while centroids.len() + 1 >= capacity_for(compression) {
-        scale /= 2.0;
-        join_neighbors(centroids, total, scale);
+        limit.scale /= 2.0;
+        join_neighbors(centroids, limit);
     }
 }
 
-/// Joins sorted centroids up to the weight that their quantile allows. A lower `scale` allows higher weights.
-fn join_neighbors(centroids: &mut Vec<Centroid>, total: f64, scale: f64) {
+/// Joins sorted centroids up to the limit.
+fn join_neighbors(centroids: &mut Vec<Centroid>, limit: WeightLimit) {
     let mut weight_before = 0.0;
     centroids.dedup_by(|next, last| {
-        let weight = last.weight + next.weight;
-        let has_room = |share: f64| weight * scale <= share * (1.0 - share);
-        let mean = last.mean + (next.mean - last.mean) * next.weight / weight;
-        let joins = has_room(weight_before / total) && has_room((weight_before + weight) / total);
+        let joins = limit.allows(weight_before, last.weight + next.weight);
         if joins {
-            // The difference of two huge means can overflow.
-            let safe_mean = || last.mean * (last.weight / weight) + next.mean * (next.weight / weight);
-            *last = Centroid {
-                mean: if mean.is_finite() { mean } else { safe_mean() }.clamp(last.mean, next.mean),
-                weight,
-            };
+            *last = last.join(*next);
         } else {
             weight_before += last.weight;
         }
