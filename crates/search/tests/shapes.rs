@@ -103,3 +103,74 @@ fn an_invalid_shape_is_refused() {
         assert!(parse(&index, &format!("@s:[WITHIN '{shape}']")).is_err(), "{shape:.40}");
     }
 }
+
+/// Returns a ring around `middle`, whose distance from it changes in waves.
+fn ring((x, y): (f64, f64), radius: f64, count: usize) -> String {
+    let corner = |number: usize| {
+        let angle = (number % count) as f64 * std::f64::consts::TAU / count as f64;
+        let distance = radius * (1.0 + 0.02 * (angle * 701.0).sin());
+        format!("{:.7} {:.7}", x + distance * angle.cos(), y + distance * angle.sin())
+    };
+    format!("({})", (0..=count).map(corner).collect::<Vec<_>>().join(","))
+}
+
+#[test]
+fn a_border_with_many_corners_and_lakes_works_in_a_key_and_in_a_query() {
+    let lakes = (0..900).map(|n| ring((f64::from(n * 7 % 30) * 0.2 + 5.0, f64::from(n / 30) * 0.2 + 44.0), 0.05, 12));
+    let rings: Vec<String> = [ring((8.0, 47.0), 6.0, 40_000)].into_iter().chain(lakes).collect();
+    let country = format!("POLYGON({})", rings.join(","));
+    let [town, shore, frontier] = [((8.1, 47.1), 0.02), ((8.0, 47.0), 0.1), ((14.0, 47.0), 0.5)]
+        .map(|(middle, radius)| format!("POLYGON({})", ring(middle, radius, 8)));
+    for coordinates in ["FLAT", "SPHERICAL"] {
+        let shapes = [&country, "POINT(8.1 47.1)", "POINT(8 47)", "POINT(13.9 52.9)", &town, &shore, &frontier];
+        let index = index_of(coordinates, &shapes);
+        assert_eq!(find(&index, "WITHIN", &country), [0, 1, 4]);
+        assert_eq!(find(&index, "DISJOINT", &country), [2, 3]);
+        assert_eq!(find(&index, "CONTAINS", "POINT(8.1 47.1)"), [0, 1, 4]);
+        assert_eq!(find(&index, "CONTAINS", &town), [0, 4]);
+    }
+}
+
+#[test]
+fn random_polygons_have_the_validity_and_the_relations_that_geo_finds() {
+    use geo::algorithm::validation::InvalidPolygon;
+    use geo::{Geometry, Polygon, Relate, Validation};
+    use wkt::TryFromWkt;
+
+    let empty = index_of("FLAT", &[]);
+    for mut random in Random::all(3) {
+        let mut texts: Vec<String> =
+            (0..20).map(|_| format!("POINT({} {})", random.below(9), random.below(9))).collect();
+        for _ in 0..3000 {
+            let (hole_count, has_frame) = (random.below(3), random.below(2) == 0);
+            let mut ring = |_| {
+                let (x, y, size) = (random.below(7), random.below(7), 3 + random.below(3));
+                let corners: Vec<_> = (0..3 + random.below(2))
+                    .map(|_| format!("{} {}", x + random.below(size), y + random.below(size)))
+                    .collect();
+                format!("({},{})", corners.join(","), corners[0])
+            };
+            let outer = if has_frame { "(0 0,4 1,9 0,9 4,8 5,9 9,5 9,4 8,0 9,1 5,0 0)".into() } else { ring(0) };
+            let text = format!(
+                "POLYGON({})",
+                [outer].into_iter().chain((0..hole_count).map(ring)).collect::<Vec<_>>().join(",")
+            );
+            let errors = Polygon::<f64>::try_from_wkt_str(&text).unwrap().validation_errors();
+            // Holes may cut a polygon into pieces.
+            let is_valid = errors.iter().all(|error| matches!(error, InvalidPolygon::InteriorNotSimplyConnected(..)));
+            assert_eq!(Row::default().read_hash(empty.definition(), |_| Some(&text)).is_ok(), is_valid, "{text}");
+            texts.extend((is_valid && texts.len() < 80).then_some(text));
+        }
+        let index = index_of("FLAT", &texts.iter().map(String::as_str).collect::<Vec<_>>());
+        let shapes: Vec<Geometry> = texts.iter().map(|text| Geometry::try_from_wkt_str(text).unwrap()).collect();
+        for (text, query) in texts.iter().zip(&shapes) {
+            let matrices: Vec<_> = shapes.iter().map(|shape| shape.relate(query)).collect();
+            for (at, relation) in ["WITHIN", "CONTAINS", "INTERSECTS"].into_iter().enumerate() {
+                let holds = matrices.iter().map(|it| [it.is_within(), it.is_contains(), it.is_intersects()][at]);
+                let expected: Vec<u8> =
+                    (0..).zip(holds).filter_map(|(number, holds)| holds.then_some(number)).collect();
+                assert_eq!(find(&index, relation, text), expected, "{relation} {text} in {texts:?}");
+            }
+        }
+    }
+}
