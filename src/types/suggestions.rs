@@ -40,9 +40,9 @@ const fn type_id(version: u8) -> u64 {
 }
 
 fn for_each_field(entry: EntryRef<'_>, mut visit: impl FnMut(&[u8])) {
-    for Suggestion { text, score, payload } in suggestions_of(entry).iter() {
+    suggestions_of(entry).for_each_by_letters(|Suggestion { text, score, payload }| {
         [text, &score.to_le_bytes(), payload].into_iter().for_each(&mut visit);
-    }
+    });
 }
 
 pub(super) struct SuggestionsKind;

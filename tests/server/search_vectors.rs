@@ -101,7 +101,7 @@ fn vectors_without_a_direction_come_last_and_do_no_harm() {
         HSET infinite v "\x00\x7c"
         HSET one v "\x00\x3c"
         FT.SEARCH i "*=>[KNN 1 @v $q AS d]" PARAMS 2 q "\x00\x40" DIALECT 2 RETURN 1 d  => [:1 "one" ["d" "0"]]
-        FT.SEARCH i "*=>[KNN 9 @v $q AS d]" PARAMS 2 q "\x00\x40" DIALECT 2 NOCONTENT SORTBY d => [:4 "one" "zero" "nan" "infinite"]
+        FT.SEARCH i "*=>[KNN 9 @v $q AS d]" PARAMS 2 q "\x00\x40" DIALECT 2 NOCONTENT SORTBY d => [:4 "one" "infinite" "nan" "zero"]
         FT.SEARCH i "*=>[KNN 2 @v $q]" PARAMS 2 q "\x00\x00" DIALECT 2 LIMIT 0 0        => [:2]
         FT.SEARCH i "@v:[VECTOR_RANGE 2 $q]" PARAMS 2 q "\x00\x40" DIALECT 2 NOCONTENT  => [:1 "one"]
     "#;

@@ -24,6 +24,7 @@ mod row;
 mod search;
 mod segment;
 mod shape;
+mod stack;
 mod suggestions;
 mod text;
 mod wire;
@@ -40,7 +41,7 @@ pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, Ro
 pub use expression::{Expression, Scalar};
 pub use index::{Backlog, Index, Snapshot, Statistics, VectorField};
 pub use marking::{Marker, Summary};
-pub use number::parse_number;
+pub use number::{Number, parse_number};
 pub use query::{Dialect, DocumentList, Expander, PatternLimits, Query, QueryOptions, Word};
 pub use row::Row;
 pub use search::{
@@ -49,5 +50,5 @@ pub use search::{
 pub use segment::Sizes;
 pub use shape::Coordinates;
 pub use suggestions::{Completion, Suggestion, Suggestions};
-pub use text::{Language, TextSettings};
+pub use text::{Language, TextSettings, fold};
 pub use wire::{Decoder, Encoder};

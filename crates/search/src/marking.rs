@@ -8,7 +8,7 @@ use crate::definition::{Field, FieldKind};
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::query::{Kind, Query};
-use crate::text::{Language, Pattern, Stemmer, TextSettings, for_each_word_at, indexed_sound};
+use crate::text::{Language, Pattern, Role, Stemmer, TextSettings, for_each_token, indexed_sound};
 
 /// Limit for a marked text. The tags can be long.
 const BYTES_MAX: usize = 1 << 30;
@@ -74,15 +74,31 @@ impl<'q> Marker<'q> {
     ) -> Result<Vec<u8>, QueryError> {
         let has_sounds = matches!(&field.kind, FieldKind::Text(options) if options.has_sounds);
         let (meter, mut tokens, mut outcome) = (Meter::new(must_stop), Vec::new(), Ok(()));
-        for_each_word_at(text, self.stemmer.language(), &mut Vec::new(), |word, place| {
-            if outcome.is_ok() {
-                outcome = self.matches(word, has_sounds, &meter).map(|is_match| tokens.push(Token { place, is_match }));
+        // The places to mark. They ascend, and do not overlap.
+        let mut marks = Vec::<Range<usize>>::new();
+        for_each_token(text, self.stemmer.language(), &mut Vec::new(), |crate::text::Token { term, place, role }| {
+            let is_match = match role {
+                _ if outcome.is_err() => return,
+                Role::Part => self.terms.contains(term),
+                Role::Word | Role::Symbol => {
+                    tokens.push(Token { place: place.clone(), is_match: false });
+                    self.matches(term, has_sounds, &meter).map_err(|error| outcome = Err(error)) == Ok(true)
+                }
+            };
+            if is_match {
+                tokens.last_mut().expect("a part follows its word").is_match = true;
+                match marks.last_mut().filter(|last| place.start < last.end) {
+                    Some(last) => last.end = last.end.max(place.end),
+                    None => marks.push(place),
+                }
             }
         });
         outcome?;
         let mut out = Vec::new();
-        let mut copy = |tokens: &[Token], Range { start: mut at, end }, after: &[u8]| {
-            for Token { place, .. } in tokens.iter().filter(|token| token.is_match) {
+        let mut copy = |marks: &[Range<usize>], Range { start, end }, after: &[u8]| {
+            let (later, mut at) = (&marks[marks.partition_point(|mark| mark.end <= start)..], start);
+            for mark in later.iter().take_while(|mark| mark.start < end) {
+                let place = mark.start.max(start)..mark.end.min(end);
                 meter.spend(tags[0].len() + tags[1].len() + after.len())?;
                 [&text[at..place.start], tags[0], &text[place.clone()], tags[1]].iter().for_each(|it| out.extend(*it));
                 at = place.end;
@@ -96,15 +112,13 @@ impl<'q> Marker<'q> {
         let span =
             |tokens: &[Token]| tokens.first().zip(tokens.last()).map_or(0..0, |(a, z)| a.place.start..z.place.end);
         match summary.map(|summary| (summary, summary.fragments(&tokens))) {
-            None => copy(&tokens, 0..text.len(), b"")?,
+            None => copy(&marks, 0..text.len(), b"")?,
             Some((summary, fragments)) if fragments.is_empty() => {
                 let next = tokens.get(summary.fragment_count.saturating_mul(summary.context_words));
                 copy(&[], 0..next.map_or(text.len(), |next| text[..next.place.start].trim_ascii_end().len()), b"")?;
             }
             Some((summary, fragments)) => {
-                fragments
-                    .into_iter()
-                    .try_for_each(|it| copy(&tokens[it.clone()], span(&tokens[it]), summary.separator))?;
+                fragments.into_iter().try_for_each(|it| copy(&marks, span(&tokens[it]), summary.separator))?;
             }
         }
         Ok(out)

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::number::parse_number;
+use crate::text::trim;
 
 const BITS: u32 = 26;
 const STEPS: f64 = (1 << BITS) as f64;
@@ -24,10 +25,11 @@ fn degrees_of(step: u64, max: f64) -> f64 {
 /// A longitude and a latitude.
 pub type Degrees = (f64, f64);
 
-/// Parses a text such as `13.4,52.5`.
+/// Parses a text such as `13.4,52.5` or `13.4 52.5`. White space around the numbers does not count.
 pub fn parse_degrees(text: &[u8]) -> Option<Degrees> {
-    let (longitude, latitude) = text.split_at(text.iter().position(|byte| matches!(byte, b',' | b' '))?);
-    Some((parse_number(longitude)?, parse_number(latitude[1..].trim_ascii_start())?))
+    let text = trim(text);
+    let gap = text.iter().position(|byte| *byte == b',').or_else(|| text.iter().position(u8::is_ascii_whitespace))?;
+    Some((parse_number(trim(&text[..gap]))?, parse_number(trim(&text[gap + 1..]))?))
 }
 
 pub fn parse_code(text: &[u8]) -> Option<f64> {

@@ -3,20 +3,21 @@
 //! ```text
 //! values  the language, in one byte; for each field of the definition: 0 if it is missing, or 1, its values, and 0
 //!         With PAYLOAD_FIELD, the payload of a hash follows like another field
-//! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float.
+//! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float,
+//!         and 2 more for the rest of a large integer.
 //!         All vectors of a field have one value, their hash. The row keeps the vectors apart
 //! ```
 
-use cairn_json::{Limits, Number, Path, Value, View};
+use cairn_json::{Limits, Path, Value, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::definition::{Definition, Field, FieldKind, VectorOptions};
 use crate::error::RowError;
-use crate::number::parse_number;
+use crate::number::Number;
 use crate::place;
 use crate::segment::{take_varint, write_varint};
 use crate::shape::Shape;
-use crate::text::Language;
+use crate::text::{Language, trim};
 
 /// Limit for the values of one key.
 const BYTES_MAX: usize = 64 << 20;
@@ -42,11 +43,11 @@ impl Row {
         definition: &Definition,
         mut get: impl FnMut(&[u8]) -> Option<V>,
     ) -> Result<(), RowError> {
-        let language = definition.language_field.as_ref().and_then(|name| Language::parse(get(name)?.as_ref()));
-        let score = definition.score_field.as_ref().and_then(|name| parse_number(get(name)?.as_ref()));
+        let language = definition.language_field.as_ref().and_then(|name| Language::parse(trim(get(name)?.as_ref())));
+        let score = definition.score_field.as_ref().and_then(|name| Some(Number::parse(get(name)?.as_ref())?.to_f64()));
         self.begin(definition, language, score);
         for (index, field) in definition.fields.iter().enumerate() {
-            if let Some(value) = get(&field.identifier) {
+            if let Some(value) = get(&field.identifier).filter(|value| !is_blank(&field.kind, value.as_ref())) {
                 self.values.push(1);
                 self.push_text(index, &field.kind, value.as_ref())?;
             }
@@ -73,7 +74,8 @@ impl Row {
             first(&definition.score_field).and_then(|value| Some(value.as_number()?.to_f64())),
         );
         for (index, field) in definition.fields.iter().enumerate() {
-            let values = select(&field.identifier).map_err(|error| RowError::Path { field: index, error })?;
+            let mut values = select(&field.identifier).map_err(|error| RowError::Path { field: index, error })?;
+            values.retain(|value| !value.as_string().is_some_and(|text| is_blank(&field.kind, text)));
             self.values.extend((!values.is_empty()).then_some(1));
             let mut push = |value| self.push_json(index, &field.kind, value);
             match values[..] {
@@ -146,25 +148,38 @@ impl Row {
                 };
             }
             FieldKind::Numeric => {
-                parse_number(text).ok_or_else(|| RowError::InvalidNumber { field, value: text.into() })
+                Number::parse(text).ok_or_else(|| RowError::InvalidNumber { field, value: text.into() })
             }
-            FieldKind::Geo => {
-                place::parse_code(text).ok_or_else(|| RowError::InvalidPlace { field, value: text.into() })
-            }
+            FieldKind::Geo => place::parse_code(text)
+                .map(Number::from)
+                .ok_or_else(|| RowError::InvalidPlace { field, value: text.into() }),
         };
-        self.push(field, &number?.to_le_bytes())
+        self.push_number(field, number?)
+    }
+
+    fn push_number(&mut self, field: usize, number: Number) -> Result<(), RowError> {
+        let ((float, rest), mut bytes) = (number.parts(), [0; 10]);
+        bytes[..8].copy_from_slice(&float.to_le_bytes());
+        bytes[8..].copy_from_slice(&rest.to_le_bytes());
+        self.push(field, &bytes[..if rest == 0 { 8 } else { 10 }])
     }
 
     fn push_json(&mut self, field: usize, kind: &FieldKind, value: Value<'_>) -> Result<(), RowError> {
         match (kind, value.view()) {
             (_, View::Null) => Ok(()),
-            (FieldKind::Numeric, View::Number(number)) => self.push(field, &number.to_f64().to_le_bytes()),
+            (_, View::String(text)) if is_blank(kind, text) => Ok(()),
+            (FieldKind::Numeric, View::Number(number)) => self.push_number(field, Number::of_json(number)),
             (FieldKind::Numeric, _) => Err(RowError::WrongType { field, expected: "a number" }),
             (FieldKind::Tag(_), View::Bool(flag)) => self.push(field, if flag { b"true" } else { b"false" }),
             (_, View::String(text)) => self.push_text(field, kind, text),
             _ => Err(RowError::WrongType { field, expected: "a string" }),
         }
     }
+}
+
+/// Returns true if a number or a place is left empty, as in a form or a CSV file. Then the field is missing.
+fn is_blank(kind: &FieldKind, text: &[u8]) -> bool {
+    matches!(kind, FieldKind::Numeric | FieldKind::Geo) && trim(text).is_empty()
 }
 
 /// Returns the vectors of a field of a JSON document, one after the other.
@@ -189,7 +204,8 @@ fn vectors_of_values(field: usize, values: &[Value<'_>], options: &VectorOptions
             return Err(RowError::TooLarge { field });
         }
         for item in array.values() {
-            let number = item.as_number().filter(|number| !needs_integers || !matches!(number, Number::Float(_)));
+            let number =
+                item.as_number().filter(|number| !needs_integers || !matches!(number, cairn_json::Number::Float(_)));
             options.numbers.write(number.ok_or_else(|| wrong_type.clone())?.to_f64(), &mut vectors);
         }
     }
@@ -216,7 +232,8 @@ impl<'a> RowReader<'a> {
     }
 }
 
-/// Decodes the value of a number or a place.
-pub(crate) fn number(value: &[u8]) -> f64 {
-    f64::from_le_bytes(value.try_into().expect("a float has 8 bytes"))
+/// Decodes the [`Number::parts`] of a number or a place.
+pub(crate) fn number_parts(value: &[u8]) -> (f64, i16) {
+    let (float, rest) = value.split_first_chunk().expect("a float has 8 bytes");
+    (f64::from_le_bytes(*float), rest.try_into().map_or(0, i16::from_le_bytes))
 }

@@ -4,10 +4,12 @@
 //! number  8 bytes, little-endian
 //! bytes   a number with their length; the bytes
 //! list    a number with its length; the items
-//! cell    one byte: 0 missing, 1 null, 2 a float follows, 3 bytes follow, 4 a list of cells follows
+//! exact   a float; the rest of a large integer, in 2 bytes; one byte: 1 for a stored value, 0 for a calculated one
+//! cell    one byte: 0 missing, 1 null, 3 bytes follow, 4 a list of cells follows, 5 an exact follows
 //! ```
 
 use crate::expression::Scalar;
+use crate::number::Number;
 
 /// Limit for lists inside each other. The first steps of a pipeline make at most three levels.
 const DEPTH_MAX: usize = 8;
@@ -22,6 +24,13 @@ impl Encoder {
 
     pub fn float(&mut self, float: f64) {
         self.number(float.to_bits());
+    }
+
+    pub(crate) fn exact(&mut self, number: Number) {
+        let (float, rest) = number.parts();
+        self.float(float);
+        self.0.extend(rest.to_le_bytes());
+        self.0.push(number.is_stored().into());
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) {
@@ -45,8 +54,8 @@ impl Encoder {
             None => self.0.push(0),
             Some(Scalar::Null) => self.0.push(1),
             Some(Scalar::Number(number)) => {
-                self.0.push(2);
-                self.float(*number);
+                self.0.push(5);
+                self.exact(*number);
             }
             Some(Scalar::Text(text)) => {
                 self.0.push(3);
@@ -86,6 +95,11 @@ impl<'a> Decoder<'a> {
         self.number().map(f64::from_bits)
     }
 
+    pub(crate) fn exact(&mut self) -> Option<Number> {
+        let number = Number::of_parts(self.float()?, i16::from_le_bytes(*self.0.split_off(..2)?.first_chunk()?));
+        Some(if *self.0.split_off_first()? == 1 { number } else { number.as_calculated() })
+    }
+
     pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let length: usize = self.number()?.try_into().ok()?;
         self.0.split_off(..length)
@@ -105,9 +119,9 @@ impl<'a> Decoder<'a> {
         Some(Some(match self.0.split_off_first()? {
             0 => return Some(None),
             1 => Scalar::Null,
-            2 => Scalar::Number(self.float()?),
             3 => Scalar::Text(self.bytes()?.into()),
             4 if depth < DEPTH_MAX => Scalar::List(self.list(|decoder| decoder.nested_cell(depth + 1)?)?),
+            5 => Scalar::Number(self.exact()?),
             _ => return None,
         }))
     }

@@ -47,7 +47,7 @@ fn collect<'p>(index: &Index, pipeline: &'p Pipeline) -> Result<Aggregation<'p>,
 fn text_of(value: &Scalar<'_>) -> String {
     match value {
         Scalar::List(items) => items.iter().map(text_of).collect::<Vec<_>>().join("/"),
-        Scalar::Number(number) => format!("{:.6}", number + 0.0),
+        Scalar::Number(number) => format!("{:.6}", number.to_f64() + 0.0),
         _ => String::from_utf8(value.to_text().to_vec()).unwrap(),
     }
 }
@@ -97,8 +97,8 @@ fn reducers_equal_plain_code_on_any_number_of_shards() {
                 distinct.len() as f64,
                 keys[keys.len() - 1] as f64,
             ];
-            let list = Scalar::List(distinct.into_iter().map(Scalar::Number).collect());
-            let values: Vec<_> = numbers.map(Scalar::Number).iter().chain([&list]).map(text_of).collect();
+            let list = Scalar::List(distinct.into_iter().map(Scalar::from).collect());
+            let values: Vec<_> = numbers.map(Scalar::from).iter().chain([&list]).map(text_of).collect();
             format!("{} {}", tag.map(|it| format!("t{it}")).unwrap_or_default(), values.join(" "))
         };
         let expected = (groups.len() as u64, groups.iter().map(line).collect());
@@ -115,7 +115,7 @@ fn sorted_pages_equal_plain_code_on_any_number_of_shards() {
         rows.sort_by_key(|(key, (_, number))| (std::cmp::Reverse(*number), *key));
         let line = |&(key, (_, number)): &(usize, &Document)| {
             let values = [key as i64].into_iter().chain(number.iter().flat_map(|number| [*number, 2 * number]));
-            values.map(|value| text_of(&Scalar::Number(value as f64))).collect::<Vec<_>>().join(" ")
+            values.map(|value| text_of(&Scalar::from(value as f64))).collect::<Vec<_>>().join(" ")
         };
         let expected = (rows.len() as u64, rows.iter().skip(offset).take(count).map(line).collect());
         assert_eq!(run(&shards(&documents, 1 + random.below(3)), &text), Ok(expected));
@@ -148,4 +148,58 @@ fn random_steps_have_the_same_total_on_any_number_of_shards() {
         }
     }
     assert!(run_count > 100);
+}
+
+#[test]
+fn equal_rows_have_the_order_of_their_keys_on_any_number_of_shards() {
+    for mut random in Random::all(20) {
+        let (documents, offset) = (random_documents(&mut random), random.below(20));
+        let shards = shards(&documents, 1 + random.below(3));
+        let mut keys: Vec<usize> = (0..documents.len()).collect();
+        keys.sort_by_key(usize::to_string);
+        let page = |keys: &[usize]| keys.iter().skip(offset).take(30).map(usize::to_string).collect::<Vec<_>>();
+        let found = |steps: &str| {
+            let (_, rows) = run(&shards, &format!("LOAD 1 @__key {steps} LIMIT {offset} 30")).unwrap();
+            rows.iter().map(|row| row.split(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(found(""), page(&keys));
+        keys.sort_by_key(|key| (documents[*key].0.is_none(), documents[*key].0));
+        assert_eq!(found("SORTBY 1 @g"), page(&keys));
+    }
+}
+
+#[test]
+fn large_numbers_stay_exact_in_the_parts_of_shards() {
+    let stored = [
+        "-9223372036854775807",
+        "1712345678.123456",
+        "1234567890123456781",
+        "1234567890123456782",
+        "18446744073709551615",
+    ];
+    let shards = [0, 1, 2].map(|_| new_index(DEFINITION, 1));
+    for (key, value) in stored.iter().enumerate() {
+        let _ = shards[key % 3].put(0, &[!key as u8], &row(&shards[0], &[("n", value)]));
+    }
+    for (steps, expected) in [
+        ("SORTBY 1 @n", stored.join(" ")),
+        ("GROUPBY 1 @n", stored.join(" ")),
+        (
+            "FILTER @n==1234567890123456782 APPLY @n%10 AS m APPLY -@n-1 AS k",
+            format!("{} 2 -1234567890123456783", stored[3]),
+        ),
+        (
+            "GROUPBY 0 REDUCE MIN 1 @n REDUCE MAX 1 @n REDUCE QUANTILE 2 @n 0.5",
+            [stored[0], stored[4], stored[2]].join(" "),
+        ),
+        ("FILTER @n>2e9&&@n<2e18 GROUPBY 0 REDUCE SUM 1 @n REDUCE COUNT_DISTINCT 1 @n", "2469135780246913563 2".into()),
+        ("FILTER @n>0&&@n<2e9 APPLY @n/3 AS m", "1712345678.123456 570781892.708".into()),
+    ] {
+        let pipeline = pipeline(&shards[0], steps).unwrap();
+        let mut all = Aggregation::new(&pipeline, 1);
+        shards.iter().for_each(|shard| all.add_part(&collect(shard, &pipeline).unwrap().into_part()).unwrap());
+        let (mut table, mut values) = (all.finish(&|| false).unwrap(), Vec::new());
+        (0..table.row_count()).for_each(|_| table.take_row(|_, value| values.push(value.to_text().to_vec())));
+        assert_eq!(String::from_utf8(values.join(&b' ')).unwrap(), expected, "{steps}");
+    }
 }

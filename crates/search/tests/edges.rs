@@ -136,9 +136,9 @@ fn an_error_shows_the_place_and_what_to_escape() {
 fn deep_queries_and_long_patterns_are_refused() {
     let index = index_of("SCHEMA t TEXT", &[]);
     for (query, expected) in [
-        ("(".repeat(1 << 20), "128 levels"),
-        ("-".repeat(1 << 20), "128 levels"),
-        (format!("%{}%", "w".repeat(257)), "256 bytes"),
+        ("(a -".repeat(1 << 20), "1024 levels"),
+        ("-".repeat(1 << 20), "1024 levels"),
+        (format!("%{}%", "w".repeat(4097)), "4096 bytes"),
     ] {
         assert!(find(&index, &query).starts_with(&format!("The query has more than {expected}")), "{expected}");
     }
@@ -147,20 +147,19 @@ fn deep_queries_and_long_patterns_are_refused() {
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn queries_with_too_many_words_are_refused() {
-    let words: String = (0..2100).map(|number| format!("w{number} ")).collect();
-    let index = index_of("SCHEMA t TEXT NOSTEM", &[&words]);
+    let index = index_of("SCHEMA t TEXT NOSTEM g TAG", &[]);
     for (query, expected) in [
-        ("w1|".repeat(100_001), "100000 words"),
-        (format!("\"{}\"", "w1 ".repeat(100_001)), "100000 words"),
-        ("(*)".repeat(100_001), "100000 words"),
-        ("w*|".repeat(200) + "w", "400000 matching words"),
+        ("w1|".repeat(250_001), "250000 words"),
+        (format!("\"{}\"", "w1 ".repeat(250_001)), "250000 words"),
+        ("(*)".repeat(250_001), "250000 words"),
+        (format!("@g:{{{}a}}", "a|".repeat(1_000_000)), "1000000 tags"),
     ] {
         assert!(find(&index, &query).starts_with(&format!("The query has more than {expected}")), "{expected}");
     }
     let options =
         QueryOptions { dialect: Dialect::Second, parameters: &[[b"p", &[b'w'; 1 << 20]]], ..Default::default() };
-    let error = Query::parse("$p ".repeat(17).as_bytes(), index.definition(), &options).err();
-    assert_eq!(error, Some(QueryError::TooMany(16 << 20, "bytes of words")));
+    let error = Query::parse("$p ".repeat(65).as_bytes(), index.definition(), &options).err();
+    assert_eq!(error, Some(QueryError::TooMany(64 << 20, "bytes of words")));
 }
 
 #[test]
@@ -208,7 +207,7 @@ fn invalid_definitions_are_refused() {
         ("SCORE 2 SCHEMA t TEXT", "Invalid value `2` for SCORE"),
         ("FILTER @a== SCHEMA t TEXT", "Syntax error at offset 4 of the expression: expected a value"),
         ("FILTER abs() SCHEMA t TEXT", "Function 'abs' cannot have 0 arguments"),
-        (&format!("FILTER {} SCHEMA t TEXT", "(!2^".repeat(10_000)), "The expression has more than 64 levels"),
+        (&format!("FILTER {} SCHEMA t TEXT", "(!2^".repeat(10_000)), "The expression has more than 1024 levels"),
         ("SCHEMA t TEXT WEIGHT", "WEIGHT requires an argument"),
         ("SCHEMA t TEXT t TAG", "Duplicate field in schema - t"),
         ("SCHEMA t TEXT UNF", "Field `UNF` does not have a type"),
@@ -305,18 +304,21 @@ fn a_key_is_listed_after_its_latest_expiry() {
 
 #[test]
 fn random_texts_cause_no_panic() {
-    const PIECES: &str = r#"ab cd 1 -1.5e3 inf é \ \\ " ' w' * ? % ( ) { } [ ] | - ~ : ; => $weight $slop $p @t @g @n @p == < km ismissing"#;
+    const PIECES: &str = r#"ab cd 1 -1.5e3 inf é 數据 ’ 🇩 \ \\ " ' w' * ? % ( ) { } [ ] | - ~ : ; => $weight $slop $p @t @g @n @p == < km ismissing"#;
     const OPTIONS: &str =
         "ON JSON PREFIX 0 1 STOPWORDS SCHEMA SCHEMA t $.t AS TEXT TAG NUMERIC GEO SORTABLE WEIGHT SEPARATOR ;";
     let (pieces, options) = (arguments(PIECES), arguments(OPTIONS));
-    for mut random in Random::all(4) {
+    for (mut random, language) in Random::all(4).zip(["english", "chinese"].repeat(2)) {
         let mut text = |count_max| -> Vec<u8> {
             let piece = |random: &mut Random| {
                 [&pieces[random.below(pieces.len())][..], &b" \xff"[..random.below(8).saturating_sub(5)]].concat()
             };
             (0..random.below(count_max)).flat_map(|_| piece(&mut random)).collect()
         };
-        let (index, mut row) = (new_index("SCHEMA t TEXT SORTABLE g TAG SORTABLE n NUMERIC p GEO", 1), Row::default());
+        let (index, mut row) = (
+            new_index(&format!("LANGUAGE {language} SCHEMA t TEXT SORTABLE g TAG SORTABLE n NUMERIC p GEO"), 1),
+            Row::default(),
+        );
         for key in 0..50_u8 {
             row.read_hash(index.definition(), |name| b"tg".contains(&name[0]).then(|| text(20))).unwrap();
             let _ = index.put(0, &[key], &row);

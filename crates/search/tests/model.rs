@@ -148,7 +148,9 @@ fn check_query(index: &Index, snapshot: &Snapshot, model: &Model, random: &mut R
         1 => (!document.tags.is_empty()).then(|| (0, names("g", &document.tags, ","))),
         _ => document.number.map(|number| (number, String::new())),
     };
-    expected.sort_by_cached_key(|(_, (document, change))| (value(document), *change));
+    expected.sort_by_cached_key(|(key, (document, change))| {
+        (value(document), (field == 0).then_some(*change), key.to_string())
+    });
     if field > 0 && is_descending {
         expected.reverse();
     }
@@ -228,9 +230,7 @@ fn scores_do_not_depend_on_the_history() {
                 (0..random.below(4)).for_each(|_| _ = used.work());
             }
         }
-        let mut by_age: Vec<_> = model.iter().collect();
-        by_age.sort_by_key(|(_, (_, change))| *change);
-        by_age.iter().for_each(|(key, (document, _))| put(&new, **key, document));
+        model.iter().for_each(|(key, (document, _))| put(&new, *key, document));
         for _ in 0..30 {
             let text = Condition::random(&mut random, 2).text();
             let all = search(&new, &new.snapshot().0, &text, &SearchOptions { count: 500, ..BY_SCORE });
@@ -292,18 +292,27 @@ fn merges_limit_the_segments_and_the_memory() {
 
 #[test]
 fn the_best_hits_are_the_first_of_all_scored_matches() {
-    for mut random in Random::all(3) {
-        let index = new_index(DEFINITION, 2);
-        (0..3000).for_each(|key| put(&index, key % 2500, &random_document(&mut random)));
+    for mut random in Random::all(6) {
+        let index = new_index(DEFINITION, 1 + random.below(3));
+        for number in 0..6000 {
+            put(&index, random.below(5000), &random_document(&mut random));
+            if number % 700 == 0 {
+                let _ = index.snapshot();
+                while index.work() {}
+            }
+        }
         let snapshot = index.snapshot().0;
-        for text in ["*", "@g:{g0}", "@g:{g0} @g:{g1} @n:[-3 9]", "@g:{g0|g1}", "w0|w1|w7", "@g:{g1} w0"] {
+        let tags = ["*", "@g:{g0}", "@g:{g20}", "@g:{g0} @g:{g1} @n:[-3 9]", "@g:{g0|g1}", "@g:{g1} w0"];
+        for text in tags.into_iter().chain(["w0|w1|w7", "@n:[-3 0]", "@n:[50 60]", "@n==9", "-w0"]) {
             let query = parse(&index, text).unwrap();
-            let id_of = |key: &[u8]| index.id_of(slot_of(str::from_utf8(key).unwrap().parse().unwrap()), key).unwrap();
             let matches = snapshot.matches(&query, &BY_SCORE).unwrap();
-            let mut all: Vec<_> = matches.iter().map(|found| (found.score, id_of(found.key()))).collect();
-            all.sort_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
-            let hits = snapshot.search(&query, &BY_SCORE).unwrap().hits;
-            assert_eq!(hits.iter().map(|hit| (hit.score, hit.id)).collect::<Vec<_>>(), all[..10], "{text}");
+            let mut all: Vec<_> = matches.iter().map(|found| (found.score, found.key())).collect();
+            all.sort_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(other.1)));
+            for count in [1, 10, 200] {
+                let hits = snapshot.search(&query, &SearchOptions { count, ..BY_SCORE }).unwrap().hits;
+                let found: Vec<_> = hits.iter().map(|hit| (hit.score, hit.key)).collect();
+                assert_eq!(found, all[..count.min(all.len())], "{text}");
+            }
         }
     }
 }

@@ -250,5 +250,5 @@ fn equal_codes_give_no_wrong_results() {
     let ranges = [("@v:[VECTOR_RANGE 5 $v]", [0.0, -3.0]), ("@v:[VECTOR_RANGE 36 $v]", [0.0, -3.0])];
     assert_eq!(hits_among_coarse_codes("L2", |number| [50.0 * number as f32, 3.0], &ranges), [vec![], vec![0]]);
     let rest = |number| [0.0, if number % 700 == 9 { 3.0 } else { -3.0 }];
-    assert_eq!(hits_among_coarse_codes("IP", rest, &[("*=>[KNN 3 @v $v]", [0.0, 3.0])]), [[9, 709, 1409]]);
+    assert_eq!(hits_among_coarse_codes("IP", rest, &[("*=>[KNN 3 @v $v]", [0.0, 3.0])]), [[9, 1409, 709]]);
 }

@@ -1,10 +1,10 @@
 //! Copies the values that a reply needs out of a hash or a JSON document.
 
-use cairn_json::{Document as _, Limits, Number, OwnedDocument, Path, Value, View, text};
-use cairn_search::{Cell, Definition, Field, FieldKind, Original, Scalar, Sorting, Source, parse_number};
+use cairn_json::{Document as _, Limits, OwnedDocument, Path, Value, View, text};
+use cairn_search::{Cell, Definition, Field, FieldKind, Number, Original, Scalar, Sorting, Source};
 
 use super::request::{Content, Request, Returned};
-use crate::base::number::{format_double, parse_i64};
+use crate::base::number::format_double;
 use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::search::query_memory::QueryMemory;
 use crate::resp::ReplyWriter;
@@ -80,10 +80,8 @@ impl<'a> Document<'a> {
                 View::Null => Scalar::Null,
                 View::Bool(flag) => flag.into(),
                 View::String(string) => string.to_vec().into(),
-                View::Number(Number::Float(float)) => Scalar::Number(float),
-                // A float would change a larger integer.
-                View::Number(number) if number.to_f64().abs() < 2_f64.powi(53) => Scalar::Number(number.to_f64()),
-                View::Number(_) | View::Array(_) | View::Object(_) => text::of(*value).into(),
+                View::Number(number) => Scalar::Number(Number::of_json(number)),
+                View::Array(_) | View::Object(_) => text::of(*value).into(),
             }),
             (Source::First(name), Document::Hash { .. }) => Some(self.first(name)??.into()),
             (Source::All(path), _) => Some(self.value(path, true)??.into()),
@@ -146,11 +144,11 @@ pub(super) fn write_fields(
         reply.bulk_or_null(marked.as_deref().or(value));
         count += 1;
     };
-    let distance = |name: &[u8]| distances.iter().find(|(known, _)| *known == name).map(|(_, it)| Scalar::Number(*it));
+    let distance = |name: &[u8]| distances.iter().find(|(known, _)| *known == name).map(|(_, it)| Scalar::from(*it));
     match &request.content {
         Content::Nothing => {}
         Content::Whole => {
-            distances.iter().for_each(|(name, it)| add(reply, name, name, Some(&Scalar::Number(*it).to_text())));
+            distances.iter().for_each(|(name, it)| add(reply, name, name, Some(&Scalar::from(*it).to_text())));
             // As in Redis, the field of SORTBY comes first.
             let sort_name = request.sort.map(|sort| sort.field);
             if let Some(field) = sort_name.and_then(|name| definition.find_field(name)).map(|at| &definition.fields[at])
@@ -187,6 +185,10 @@ fn is_hidden(definition: &Definition, name: &[u8]) -> bool {
     special.into_iter().flatten().any(|special| special == name)
 }
 
+pub(super) fn number_text(number: Number) -> String {
+    number.large_integer().map_or_else(|| format_double(number.to_f64()), |integer| integer.to_string())
+}
+
 fn returned_value(
     document: Document<'_>,
     definition: &Definition,
@@ -198,9 +200,13 @@ fn returned_value(
         // As in Redis, `1.50` becomes `1.5`.
         (Document::Hash { .. }, Some(field)) if field.kind == FieldKind::Numeric => {
             let text = document.first(&field.identifier)??;
-            // A float would change an integer with more than 15 digits.
-            let is_integer = parse_i64(&text).is_some();
-            Some(Some(if is_integer { text } else { format_double(parse_number(&text)?).into_bytes() }))
+            // A float can change a number with more digits.
+            let is_long = text.iter().filter(|byte| byte.is_ascii_digit()).count() > f64::DIGITS as usize;
+            Some(Some(match Number::parse(&text) {
+                Some(_) if is_long => text.trim_ascii().to_vec(),
+                Some(number) => number_text(number).into_bytes(),
+                None => text,
+            }))
         }
         (_, Some(field)) => document.value_of_field(field, returns_arrays),
         (Document::Hash { .. }, None) if is_hidden(definition, name) => None,

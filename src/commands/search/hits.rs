@@ -5,11 +5,10 @@ use cairn_search::{
 };
 use smallvec::SmallVec;
 
-use super::content::{Document, Mark, write_fields};
+use super::content::{Document, Mark, number_text, write_fields};
 use super::matches::Stop;
 use super::request::{Content, Request, Sort};
 use super::scan::{Extent, Scan};
-use crate::base::number::format_double;
 use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::search::SlotAccess;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -42,8 +41,7 @@ struct SentHit<'p> {
     sort_value: Cell<'p>,
     /// The distance from the vector of the KNN clause, or 0 without such a clause.
     distance: f64,
-    /// The id and the slot.
-    age: (u64, u64),
+    key: &'p [u8],
     bytes: &'p [u8],
 }
 
@@ -75,8 +73,7 @@ pub(super) fn part(scan: &Scan<'_>, request: &Request<'_>, access: &mut SlotAcce
             }
             .as_ref(),
         );
-        hits.number(hit.id);
-        hits.number(hit.slot.into());
+        hits.bytes(hit.key);
         hits.bytes(bytes);
     })?;
     let mut head = Encoder::default();
@@ -98,29 +95,23 @@ pub(super) fn join(request: &Request<'_>, parts: &[Vec<u8>]) -> Option<Page> {
             total_max = decoder.number()?;
             decoder.list::<(), ()>(|decoder| {
                 let (score, distance, sort_value) = (decoder.float()?, decoder.float()?, decoder.cell()?);
-                hits.push(SentHit {
-                    score,
-                    sort_value,
-                    distance,
-                    age: (decoder.number()?, decoder.number()?),
-                    bytes: decoder.bytes()?,
-                });
+                hits.push(SentHit { score, sort_value, distance, key: decoder.bytes()?, bytes: decoder.bytes()? });
                 Some(())
             })
         })?;
     }
     if page.total > total_max {
-        let distance = |hit: &SentHit<'_>| Scalar::Number(hit.distance);
-        hits.sort_by(|one, other| distance(one).total_order(&distance(other)).then(one.age.cmp(&other.age)));
+        let distance = |hit: &SentHit<'_>| Scalar::from(hit.distance);
+        hits.sort_by(|one, other| distance(one).total_order(&distance(other)).then(one.key.cmp(other.key)));
         hits.truncate(total_max as usize);
         page.total = total_max;
     }
     // This is the order of `Order::Score` and of `Order::Field`.
     hits.sort_by(|one, other| {
-        let Some(sort) = request.sort else { return other.score.total_cmp(&one.score).then(one.age.cmp(&other.age)) };
+        let Some(sort) = request.sort else { return other.score.total_cmp(&one.score).then(one.key.cmp(other.key)) };
         let values = one.sort_value.as_ref().zip(other.sort_value.as_ref());
         let ascending =
-            values.map_or(std::cmp::Ordering::Equal, |(a, b)| a.total_order(b)).then(one.age.cmp(&other.age));
+            values.map_or(std::cmp::Ordering::Equal, |(a, b)| a.total_order(b)).then(one.key.cmp(other.key));
         let missing_last = one.sort_value.is_none().cmp(&other.sort_value.is_none());
         missing_last.then(if sort.is_descending { ascending.reverse() } else { ascending })
     });
@@ -256,7 +247,7 @@ fn sort_by_values_of_keys(
         }
     }
     ranking.hits.sort_unstable_by(|(one, one_key), (other, other_key)| {
-        let ascending = one_key.cmp(other_key).then(one.id.cmp(&other.id));
+        let ascending = one_key.cmp(other_key).then(one.key.cmp(other.key));
         one_key.is_none().cmp(&other_key.is_none()).then(if is_descending { ascending.reverse() } else { ascending })
     });
     Ok(())
@@ -304,7 +295,7 @@ fn write_hit(
     if request.with_sort_keys {
         name(reply, "sortkey");
         match hit.sort_value {
-            SortValue::Number(number) => reply.bulk_text(&format!("#{}", format_double(number))),
+            SortValue::Number(number) => reply.bulk_text(&format!("#{}", number_text(number))),
             SortValue::Text(text) => reply.bulk(&[b"$", text].concat()),
             SortValue::Missing => reply.null(),
         }

@@ -1,8 +1,8 @@
 //! FT.SPELLCHECK: finds similar words for each word of a query that no document has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_search::{Decoder, Definitions, Dictionary, Encoder, NamedDefinition, Word};
+use cairn_search::{Decoder, Definitions, Dictionary, Encoder, NamedDefinition, Word, fold};
 
 use super::matches::Stop;
 use super::scan::Scan;
@@ -12,7 +12,7 @@ use crate::execution::CommandResult;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 /// Each word is compared with all words of the index and of the dictionaries.
-const WORDS_MAX: usize = 100;
+const WORDS_MAX: usize = 1000;
 
 pub(super) struct SpellCheck<'a> {
     /// All documents.
@@ -90,11 +90,16 @@ impl<'a> SpellCheck<'a> {
         };
         let included: Vec<&Dictionary> = self.included.iter().map(find).collect::<Result<_, _>>()?;
         let excluded: Vec<&Dictionary> = self.excluded.iter().map(find).collect::<Result<_, _>>()?;
-        let is_correct = |word: &Word, similar: &BTreeMap<Vec<u8>, u64>| {
-            similar.contains_key(&word.text) || excluded.iter().any(|dictionary| dictionary.words.contains(&word.text))
-        };
-        let wrong: Vec<_> =
-            self.words.iter().zip(found.similar).filter(|(word, similar)| !is_correct(word, similar)).collect();
+        let mut wrong: Vec<_> =
+            self.words.iter().zip(found.similar).filter(|(word, similar)| !similar.contains_key(&word.text)).collect();
+        let (mut unknown, mut buffer) = (BTreeSet::from_iter(wrong.iter().map(|(word, _)| &word.text[..])), Vec::new());
+        for correct in excluded.iter().flat_map(|dictionary| &dictionary.words) {
+            if unknown.is_empty() {
+                break;
+            }
+            unknown.remove(fold(correct, &mut buffer));
+        }
+        wrong.retain(|(word, _)| unknown.contains(&word.text[..]));
         if reply.protocol == Protocol::Resp3 {
             reply.map(1);
             reply.simple("results");
@@ -104,7 +109,8 @@ impl<'a> SpellCheck<'a> {
         }
         for (word, mut similar) in wrong {
             let more = included.iter().flat_map(|dictionary| &dictionary.words);
-            more.filter(|other| word.is_near(other, self.distance))
+            let is_near = word.nearness_test(self.distance);
+            more.filter(|other| is_near(fold(other, &mut buffer)))
                 .for_each(|other| _ = similar.entry(other.clone()).or_default());
             let mut suggestions: Vec<(Vec<u8>, u64)> = similar.into_iter().collect();
             suggestions.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

@@ -201,7 +201,7 @@ fn a_cursor_produces_its_rows_when_they_are_read() {
         run(&mut server, line);
     }
     assert!(words(&mut server, &format!("{read} COUNT 2")).starts_with(":0 n 3 o new m 6 :"));
-    assert_eq!(words(&mut server, &read), ":0 n 7 m 14 n 9 m 18 :0");
+    assert_eq!(words(&mut server, &read), ":0 n 9 m 18 n 7 m 14 :0");
 }
 
 /// Runs a query as a pool does. Calls `on_check` whenever the query asks whether it is cancelled.
@@ -503,4 +503,47 @@ fn suggestions_have_the_replies_of_redis() {
     ] {
         assert_eq!(words(&mut server, line), expected, "{line}");
     }
+}
+
+#[test]
+fn numbers_come_back_as_they_are_stored() {
+    let mut server = TestServer::new();
+    run(&mut server, "FT.CREATE h SCHEMA n NUMERIC");
+    run(&mut server, "FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC");
+    for value in ["9007199254740993", "18446744073709551614", "-9223372036854775807", "1790000000.000001"] {
+        run(&mut server, &format!("HSET hash n {value}"));
+        run(&mut server, &format!(r#"JSON.SET json $ '{{"n":{value}}}'"#));
+        for index in ["h", "j"] {
+            for line in [
+                format!("FT.SEARCH {index} @n:[$v] RETURN 1 n PARAMS 2 v {value} DIALECT 2"),
+                format!("FT.SEARCH {index} * SORTBY n WITHSORTKEYS NOCONTENT"),
+                format!("FT.AGGREGATE {index} * LOAD 1 @n"),
+                format!("FT.AGGREGATE {index} * GROUPBY 0 REDUCE MAX 1 @n"),
+            ] {
+                let reply = run(&mut server, &line);
+                assert_eq!(reply.rsplit([' ', '#']).next(), Some(value), "{line}: {reply}");
+            }
+        }
+    }
+}
+
+#[test]
+fn equal_hits_keep_their_order_after_a_write() {
+    let mut server = server_with_index();
+    for line in ["HSET d:3 t red n 1", "HSET d:2 t red n 1", "HSET d:1 t Red"] {
+        run(&mut server, line);
+    }
+    for query in ["red", "@n:[1] DIALECT 2", "* SORTBY n"] {
+        assert_eq!(keys(&mut server, query), ":3 d:1 d:2 d:3", "{query}");
+    }
+    run(&mut server, "HSET d:1 t red");
+    assert_eq!(keys(&mut server, "* SORTBY t DESC"), ":3 d:3 d:2 d:1");
+}
+
+#[test]
+fn dictionaries_match_in_each_form() {
+    let mut server = server_with_index();
+    run(&mut server, "FT.DICTADD words Cre\u{300}me");
+    assert_eq!(run(&mut server, "FT.SPELLCHECK i crème TERMS EXCLUDE words"), "*0");
+    assert!(run(&mut server, "FT.SPELLCHECK i crèm TERMS INCLUDE words").ends_with("Cre\u{300}me"));
 }

@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use super::group::Groups;
+use super::group::{Groups, NULL};
 use super::pipeline::{Input, Pipeline};
 use crate::error::AggregateError as Error;
 use crate::expression::Scalar;
@@ -98,17 +98,28 @@ pub(super) fn add_segment(
         }
         numbers.clear();
         for (&combination, &document) in combinations.iter().zip(documents) {
-            // The documents ascend, so this one is the oldest of its group in the segment.
             if known[combination] == UNKNOWN {
                 let values: SmallVec<[_; 4]> = keys.iter().map(|key| key.value(document)).collect();
                 let key: SmallVec<[_; 4]> = values.iter().collect();
-                known[combination] = groups.find_or_add(&key, Match::age_of(part.segment, document))? as u32;
+                known[combination] = groups.find_or_add(&key)? as u32;
             }
             numbers.push(known[combination] as usize);
         }
         for (number, [value, order]) in inputs.iter().enumerate() {
             let needs_age = groups.grouping.reductions[number].reducer.needs_age();
             for (&group, &document) in numbers.iter().zip(documents) {
+                // The usual reducers have no input, or one number.
+                match (value, needs_age) {
+                    (Column::None, false) => {
+                        groups.reduce(group, number, [NULL; 2], (0, 0))?;
+                        continue;
+                    }
+                    (Column::Numbers(column), false) if let Some(found) = column.value(column.rank(document)) => {
+                        groups.reduce(group, number, [&Scalar::Number(found), NULL], (0, 0))?;
+                        continue;
+                    }
+                    _ => {}
+                }
                 let age = if needs_age { Match::age_of(part.segment, document) } else { (0, 0) };
                 groups.reduce(group, number, [&value.value(document), &order.value(document)], age)?;
             }

@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
-use super::arrange::{Row, decode_age, encode_age};
+use super::arrange::Row;
 use super::pipeline::Grouping;
 use super::reducers::State;
 use super::{Age, Cell, check_memory};
@@ -15,15 +15,13 @@ use crate::expression::Scalar;
 use crate::meter::Meter;
 use crate::wire::{Decoder, Encoder};
 
-const NULL: &Scalar<'static> = &Scalar::Null;
+pub(super) const NULL: &Scalar<'static> = &Scalar::Null;
 
 type Key<'k, 'v> = SmallVec<[&'k Scalar<'v>; 4]>;
 
 struct Group {
     hash: u64,
     key: Box<[Scalar<'static>]>,
-    /// The age of its oldest row.
-    age: Age,
     states: Box<[State]>,
 }
 
@@ -74,7 +72,7 @@ impl<'p> Groups<'p> {
 
     #[inline]
     fn add_to(&mut self, key: &[&Scalar<'_>], age: Age, row: &[Cell<'_>]) -> Result<(), Error> {
-        let group = self.find_or_add(key, age)?;
+        let group = self.find_or_add(key)?;
         self.grouping.reductions.iter().enumerate().try_for_each(|(number, reduction)| {
             let inputs = reduction.inputs.map(|column| column.and_then(|column| row[column].as_ref()).unwrap_or(NULL));
             self.reduce(group, number, inputs, age)
@@ -94,33 +92,30 @@ impl<'p> Groups<'p> {
         }
     }
 
-    /// Returns the number of the group with this key. Adds a missing group. `age` is the age of the current row.
+    /// Returns the number of the group with this key. Adds a missing group.
     #[inline]
-    pub fn find_or_add(&mut self, key: &[&Scalar<'_>], age: Age) -> Result<usize, Error> {
+    pub fn find_or_add(&mut self, key: &[&Scalar<'_>]) -> Result<usize, Error> {
         let mut hasher = FixedState::with_seed(self.seed).build_hasher();
         key.iter().for_each(|value| value.hash(&mut hasher));
         let (hash, groups) = (hasher.finish(), &mut self.groups);
         let is_equal = |at: &usize| groups[*at].key.iter().zip(key).all(|(one, other)| one.total_order(other).is_eq());
         if let Some(&number) = self.table.find(hash, is_equal) {
-            groups[number].age = groups[number].age.min(age);
             return Ok(number);
         }
         let key: Box<[_]> = key.iter().map(|value| (*value).clone().into_owned()).collect();
         let states: Box<[_]> = self.grouping.reductions.iter().map(|one| one.reducer.new_state()).collect();
         let key_bytes = size_of_val(&*key) + key.iter().map(Scalar::heap_bytes).sum::<usize>();
         self.bytes += 2 * size_of::<Group>() + key_bytes + size_of_val(&*states);
-        groups.push(Group { hash, key, age, states });
+        groups.push(Group { hash, key, states });
         self.table.insert_unique(hash, groups.len() - 1, |number| groups[*number].hash);
         check_memory(self.bytes).map(|()| groups.len() - 1)
     }
 
-    /// Returns one row for each group, with the oldest first.
+    /// Returns one row for each group, in the order of their keys.
     pub fn finish(self, width: usize) -> Result<Vec<Row>, Error> {
         check_memory(self.groups.len().saturating_mul(width * size_of::<Cell<'_>>()))?;
         let mut groups = self.groups;
-        groups.sort_unstable_by(|one, other| {
-            one.age.cmp(&other.age).then_with(|| Scalar::total_order_of_lists(&one.key, &other.key))
-        });
+        groups.sort_unstable_by(|one, other| Scalar::total_order_of_lists(&one.key, &other.key));
         let to_row = |Group { key, states, .. }| {
             let mut row: Row = vec![None; width].into();
             self.grouping.keys.iter().zip(key).for_each(|([_, output], value)| row[*output] = Some(value));
@@ -134,8 +129,7 @@ impl<'p> Groups<'p> {
 
     pub fn encode(self, encoder: &mut Encoder) {
         encoder.list(self.groups, |encoder, group| {
-            encode_age(encoder, group.age);
-            group.key.iter().for_each(|value| encoder.cell(Some(value)));
+            encoder.list(&group.key, |encoder, value| encoder.cell(Some(value)));
             group.states.iter().for_each(|state| state.encode(encoder));
         });
     }
@@ -143,9 +137,10 @@ impl<'p> Groups<'p> {
     /// Adds the groups of [`Groups::encode`]. Returns `None` if they are damaged.
     pub fn merge(&mut self, decoder: &mut Decoder<'_>) -> Option<Result<(), Error>> {
         decoder.list(|decoder| {
-            let (grouping, age, mut bytes) = (self.grouping, decode_age(decoder)?, 0);
-            let key: Vec<Scalar<'_>> = grouping.keys.iter().map(|_| decoder.cell()?).collect::<Option<_>>()?;
-            let group = match self.find_or_add(&key.iter().collect::<Vec<_>>(), age) {
+            let (grouping, mut bytes) = (self.grouping, 0);
+            let key: Vec<Scalar<'_>> = decoder.list(|decoder| decoder.cell()?)?;
+            (key.len() == grouping.keys.len()).then_some(())?;
+            let group = match self.find_or_add(&key.iter().collect::<Vec<_>>()) {
                 Ok(group) => group,
                 Err(error) => return Some(Err(error)),
             };

@@ -1,58 +1,41 @@
 //! The keys of the rows that a cursor has not produced yet.
 //!
 //! ```text
-//! item    number: the id minus that of the previous item; number: the slot; number: the length of the key; the key
+//! item    number: the length of the key; the key
 //! number  7 bits in each byte, the lowest first. The highest bit says that another byte follows
 //! ```
 
-use super::Age;
+use crate::segment::write_varint;
 
-/// Writes the keys of one shard, with the oldest first.
+/// Writes the keys of one shard, in ascending order.
 #[derive(Default)]
 pub(super) struct KeyWriter {
     pub bytes: Vec<u8>,
     pub count: usize,
-    last_id: u64,
 }
 
 impl KeyWriter {
-    pub fn push(&mut self, (id, slot): Age, key: &[u8]) {
-        for mut number in [id - self.last_id, slot.into(), key.len() as u64] {
-            while number >= 0x80 {
-                self.bytes.push(number as u8 | 0x80);
-                number >>= 7;
-            }
-            self.bytes.push(number as u8);
-        }
+    pub fn push(&mut self, key: &[u8]) {
+        write_varint(&mut self.bytes, key.len().try_into().expect("a key is shorter than 4 GB"));
         self.bytes.extend_from_slice(key);
-        (self.count, self.last_id) = (self.count + 1, id);
+        self.count += 1;
     }
 }
 
-/// The start of an item.
-#[derive(Clone, Copy, Default)]
-struct Position {
-    offset: usize,
-    last_id: u64,
+/// Returns the key at an offset, and the offset after it. Returns `None` at the end, and if the item is damaged.
+fn read_item(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
+    let mut rest = &bytes[offset..];
+    let digits = rest.split_off(..rest.iter().take(5).position(|byte| *byte < 0x80)? + 1)?;
+    let key = rest.split_off(..digits.iter().rfold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)))?;
+    Some((key, bytes.len() - rest.len()))
 }
 
-/// Returns an item and the position after it. Returns `None` at the end, and if the item is damaged.
-fn read_item(bytes: &[u8], position: Position) -> Option<(Age, &[u8], Position)> {
-    let mut rest = &bytes[position.offset..];
-    let mut number = || {
-        let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
-        Some(rest.split_off(..length)?.iter().rfold(0_u64, |number, byte| number << 7 | u64::from(byte & 0x7f)))
-    };
-    let (id, slot, length) = (position.last_id.checked_add(number()?)?, number()?, number()?);
-    let key = rest.split_off(..usize::try_from(length).ok()?)?;
-    Some(((id, slot.try_into().ok()?), key, Position { offset: bytes.len() - rest.len(), last_id: id }))
-}
-
-/// The keys of all shards. It returns the oldest first.
+/// The keys of all shards. It returns them in ascending order.
 #[derive(Default)]
 pub struct KeyList {
     parts: Vec<Box<[u8]>>,
-    positions: Vec<Position>,
+    /// For each part, the offset of its next item.
+    positions: Vec<usize>,
     /// The number of keys that are left. The parts can have more.
     len: usize,
 }
@@ -60,13 +43,13 @@ pub struct KeyList {
 impl KeyList {
     /// Adds the bytes of a [`KeyWriter`]. Returns `None` if they are damaged.
     pub(super) fn add_part(&mut self, bytes: Vec<u8>) -> Option<()> {
-        let mut position = Position::default();
-        while position.offset < bytes.len() {
-            position = read_item(&bytes, position)?.2;
+        let mut position = 0;
+        while position < bytes.len() {
+            position = read_item(&bytes, position)?.1;
             self.len += 1;
         }
         self.parts.push(bytes.into());
-        self.positions.push(Position::default());
+        self.positions.push(0);
         Some(())
     }
 
@@ -99,9 +82,9 @@ impl KeyList {
     }
 }
 
-fn next_key<'p>(parts: &'p [Box<[u8]>], positions: &mut [Position]) -> Option<&'p [u8]> {
+fn next_key<'p>(parts: &'p [Box<[u8]>], positions: &mut [usize]) -> Option<&'p [u8]> {
     let heads = parts.iter().zip(positions).filter_map(|(bytes, at)| Some((read_item(bytes, *at)?, at)));
-    let ((_, key, next), position) = heads.min_by_key(|((age, ..), _)| *age)?;
+    let ((key, next), position) = heads.min_by_key(|((key, _), _)| *key)?;
     *position = next;
     Some(key)
 }

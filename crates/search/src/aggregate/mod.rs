@@ -29,8 +29,11 @@ use crate::expression::Scalar;
 /// The value of a column in a row. `None` if the row lacks it.
 pub type Cell<'a> = Option<Scalar<'a>>;
 
-/// Orders the rows that are otherwise equal. For a document, it has the id and the slot, so it is unique in a cluster.
+/// For a document, its id and its slot. In a later stage, the number of the row.
 type Age = (u64, u16);
+
+/// Orders the rows that are otherwise equal. It has the key of a document, which is empty in a later stage.
+type Origin<'k> = (&'k [u8], Age);
 
 /// Limit for the rows and groups that one stage collects.
 const BYTES_MAX: usize = 1 << 30;

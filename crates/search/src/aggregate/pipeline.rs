@@ -78,7 +78,7 @@ pub(super) struct Reduction {
     pub output: usize,
 }
 
-/// Sorts the rows, and keeps some of them. Without keys, the oldest rows come first.
+/// Sorts the rows, and keeps some of them. Equal rows have the order of the keys of their documents.
 pub(super) struct Arrangement {
     pub keys: Vec<SortKey<usize>>,
     pub offset: usize,

@@ -32,13 +32,13 @@ pub(super) enum Ranking {
 }
 
 fn number(row: &Row, column: usize) -> Option<f64> {
-    if let Some(Scalar::Number(number)) = row[column] { Some(number) } else { None }
+    if let Some(Scalar::Number(number)) = row[column] { Some(number.to_f64()) } else { None }
 }
 
 /// Returns the places of the rows that have a number in this column, in its order. NaN comes last.
 fn ranked(rows: &[Row], column: usize, sign: f64) -> Vec<(usize, f64)> {
     let mut all: Vec<_> = rows.iter().enumerate().filter_map(|(at, row)| Some((at, number(row, column)?))).collect();
-    all.sort_by(|(_, one), (_, other)| Scalar::Number(sign * one).total_order(&Scalar::Number(sign * other)));
+    all.sort_by(|(_, one), (_, other)| Scalar::from(sign * one).total_order(&Scalar::from(sign * other)));
     all
 }
 
@@ -62,13 +62,13 @@ impl Ranking {
         for (list, sign) in [(0, -1.0), (1, 1.0)] {
             for (rank, (at, value)) in ranked(&rows, scores[list], sign).into_iter().enumerate() {
                 let (row, score) = (&mut rows[at], if list == 0 { value } else { similarity(value) });
-                row[scores[list]] = (rank < counts[list]).then_some(Scalar::Number(score));
+                row[scores[list]] = (rank < counts[list]).then_some(Scalar::from(score));
                 let share = match fusion {
                     Fusion::Ranks { constant } => 1.0 / (constant + (rank + 1) as f64),
                     Fusion::Linear { weights } => weights[list] * score,
                 };
                 if rank < counts[list] {
-                    row[combined] = Some(Scalar::Number(number(row, combined).unwrap_or(0.0) + share));
+                    row[combined] = Some(Scalar::from(number(row, combined).unwrap_or(0.0) + share));
                 }
             }
         }

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Age;
 use super::arrange::{decode_age, encode_age};
 use crate::expression::Scalar;
+use crate::number::Number;
 use crate::wire::{Decoder, Encoder};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -65,7 +66,7 @@ pub(super) enum State {
     /// `value` is the sum or the extreme of `count` numbers.
     Fold {
         count: u64,
-        value: f64,
+        value: Number,
     },
     /// `squares` is the sum of the squared distances from the mean.
     Moments {
@@ -73,7 +74,7 @@ pub(super) enum State {
         mean: f64,
         squares: f64,
     },
-    Numbers(Vec<f64>),
+    Numbers(Vec<Number>),
     Distinct(BTreeSet<Ordered<'static>>),
     /// The first rows in an order, sorted.
     Candidates(Vec<Candidate>),
@@ -82,9 +83,9 @@ pub(super) enum State {
 impl Reducer {
     pub fn new_state(self) -> State {
         match self {
-            Reducer::Count | Reducer::Sum | Reducer::Average => State::Fold { count: 0, value: 0.0 },
-            Reducer::Minimum => State::Fold { count: 0, value: f64::INFINITY },
-            Reducer::Maximum => State::Fold { count: 0, value: f64::NEG_INFINITY },
+            Reducer::Count | Reducer::Sum | Reducer::Average => State::Fold { count: 0, value: 0.0.into() },
+            Reducer::Minimum => State::Fold { count: 0, value: f64::INFINITY.into() },
+            Reducer::Maximum => State::Fold { count: 0, value: f64::NEG_INFINITY.into() },
             Reducer::Deviation => State::Moments { count: 0, mean: 0.0, squares: 0.0 },
             Reducer::Quantile(_) => State::Numbers(Vec::new()),
             Reducer::CountDistinct | Reducer::List => State::Distinct(BTreeSet::new()),
@@ -114,12 +115,12 @@ impl Reducer {
             (_, _, Scalar::Null) => {}
             (_, State::Candidates(all), _) => {
                 let random = xxh3_64_with_seed(&age.0.to_le_bytes(), seed ^ u64::from(age.1));
-                return self.offer(all, &Scalar::Number(random as f64), age, value);
+                return self.offer(all, &Scalar::from(random as f64), age, value);
             }
             (_, State::Distinct(values), _) => return insert_distinct(values, value),
             (_, State::Numbers(numbers), _) => {
                 numbers.extend(value.to_number());
-                return size_of::<f64>();
+                return size_of::<Number>();
             }
             (_, State::Fold { .. } | State::Moments { .. }, _) => {
                 value.to_number().into_iter().for_each(|number| self.add_numbers(state, 1, number, 0.0));
@@ -130,20 +131,22 @@ impl Reducer {
 
     /// Adds the content of another [`State::Fold`] or [`State::Moments`].
     #[inline(always)]
-    fn add_numbers(self, state: &mut State, added_count: u64, added: f64, added_squares: f64) {
+    fn add_numbers(self, state: &mut State, added_count: u64, added: Number, added_squares: f64) {
         match state {
             _ if added_count == 0 => {}
             State::Fold { count, value } => {
                 *count = count.saturating_add(added_count);
                 *value = match self {
-                    Reducer::Minimum => value.min(added),
-                    Reducer::Maximum => value.max(added),
+                    Reducer::Minimum if added < *value => added,
+                    Reducer::Maximum if added > *value => added,
+                    Reducer::Minimum | Reducer::Maximum => *value,
+                    Reducer::Average => (value.to_f64() + added.to_f64()).into(),
                     _ => *value + added,
                 };
             }
             // The method of Chan, Golub and LeVeque.
             State::Moments { count, mean, squares } => {
-                let (distance, total) = (added - *mean, count.saturating_add(added_count));
+                let (distance, total) = (added.to_f64() - *mean, count.saturating_add(added_count));
                 let share = added_count as f64 / total as f64;
                 *squares += added_squares + distance * distance * share * *count as f64;
                 (*count, *mean) = (total, *mean + distance * share);
@@ -179,10 +182,10 @@ impl Reducer {
     pub fn merge(self, state: &mut State, decoder: &mut Decoder<'_>) -> Option<usize> {
         let mut bytes = 0;
         match state {
-            State::Fold { .. } => self.add_numbers(state, decoder.number()?, decoder.float()?, 0.0),
-            State::Moments { .. } => self.add_numbers(state, decoder.number()?, decoder.float()?, decoder.float()?),
+            State::Fold { .. } => self.add_numbers(state, decoder.number()?, decoder.exact()?, 0.0),
+            State::Moments { .. } => self.add_numbers(state, decoder.number()?, decoder.exact()?, decoder.float()?),
             State::Numbers(numbers) => {
-                let added: Vec<f64> = decoder.list(Decoder::float)?;
+                let added: Vec<Number> = decoder.list(Decoder::exact)?;
                 bytes = size_of_val(&added[..]);
                 numbers.extend(added);
             }
@@ -199,16 +202,16 @@ impl Reducer {
     }
 
     pub fn finish(self, state: State) -> Scalar<'static> {
-        Scalar::Number(match (self, state) {
+        Scalar::from(match (self, state) {
             (Reducer::Count, State::Fold { count, .. }) => count as f64,
             (Reducer::Sum, State::Fold { count: 0, .. }) => f64::NAN,
-            (Reducer::Average, State::Fold { count, value }) => value / count as f64,
-            (_, State::Fold { value, .. }) => value,
+            (Reducer::Average, State::Fold { count, value }) => return Scalar::Number(value / (count as f64).into()),
+            (_, State::Fold { value, .. }) => return Scalar::Number(value),
             (_, State::Moments { count: 0 | 1, .. }) => 0.0,
             (_, State::Moments { count, squares, .. }) => (squares / (count - 1) as f64).sqrt(),
             (Reducer::Quantile(share), State::Numbers(mut numbers)) if !numbers.is_empty() => {
                 let at = ((share * numbers.len() as f64).ceil() as usize).saturating_sub(1);
-                *numbers.select_nth_unstable_by(at, f64::total_cmp).1
+                return Scalar::Number(*numbers.select_nth_unstable_by(at, Number::total_order).1);
             }
             (_, State::Numbers(_)) => f64::NAN,
             (Reducer::CountDistinct, State::Distinct(values)) => values.len() as f64,
@@ -236,14 +239,14 @@ impl State {
         match self {
             State::Fold { count, value } => {
                 encoder.number(*count);
-                encoder.float(*value);
+                encoder.exact(*value);
             }
             State::Moments { count, mean, squares } => {
                 encoder.number(*count);
-                encoder.float(*mean);
+                encoder.exact((*mean).into());
                 encoder.float(*squares);
             }
-            State::Numbers(numbers) => encoder.list(numbers.iter().copied(), Encoder::float),
+            State::Numbers(numbers) => encoder.list(numbers.iter().copied(), Encoder::exact),
             State::Distinct(values) => encoder.list(values, |encoder, value| encoder.cell(Some(&value.0))),
             State::Candidates(all) => encoder.list(all, |encoder, Candidate { order, age, value }| {
                 encoder.cell(Some(order));

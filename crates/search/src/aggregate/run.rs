@@ -9,7 +9,7 @@ use super::arrange::{FirstRows, Row, row_bytes};
 use super::group::Groups;
 use super::key_list::{KeyList, KeyWriter};
 use super::pipeline::{Collection, Formula, Input, Pipeline, RowStep, Stage};
-use super::{Age, Cell, columns};
+use super::{Cell, Origin, columns};
 use crate::error::{AggregateError as Error, ExpressionError};
 use crate::expression::Scalar;
 use crate::meter::Meter;
@@ -92,7 +92,7 @@ impl<'p> Aggregation<'p> {
     ) -> Result<(), E> {
         let (meter, mut row) = (Meter::new(must_stop), vec![None; self.pipeline.width]);
         self.total += matches.count() as u64;
-        if !matches!(&self.collector, Collector::Rows(rows) if rows.is_sorted_by_age()) {
+        if !matches!(&self.collector, Collector::Rows(rows) if rows.is_sorted_by_key()) {
             let has_only_columns = self.pipeline.sources.is_empty() && self.stage.steps.is_empty();
             return matches.parts().iter().try_for_each(|part| {
                 if let (Collector::Groups(groups), true) = (&mut self.collector, has_only_columns)
@@ -106,7 +106,7 @@ impl<'p> Aggregation<'p> {
         // The total needs the result of each filter.
         let has_filter = self.stage.steps.iter().any(|step| matches!(step, RowStep::Filter(_)));
         let key_count_max = self.pipeline.later_rows.as_ref().map_or(0, |rows| rows.end);
-        for found in matches.by_age() {
+        for found in matches.by_key() {
             let (total, needs_key) = (self.total, self.own_keys.count < key_count_max);
             if has_filter || !matches!(&self.collector, Collector::Rows(rows) if rows.is_full()) {
                 self.add_match(matches, found, &mut row, load, &meter)?;
@@ -115,7 +115,7 @@ impl<'p> Aggregation<'p> {
             }
             if needs_key && self.total == total {
                 meter.spend(WORK_PER_CELL + found.key().len()).map_err(Error::from)?;
-                self.own_keys.push(found.age(), found.key());
+                self.own_keys.push(found.key());
             }
         }
         Ok(())
@@ -142,8 +142,8 @@ impl<'p> Aggregation<'p> {
         for &(input, column) in &self.pipeline.inputs {
             row[column] = match input {
                 Input::Key => Some(Scalar::Text(found.key().into())),
-                Input::Score => Some(Scalar::Number(found.score)),
-                Input::Listed(list) => matches.listed(list, found).map(Scalar::Number),
+                Input::Score => Some(found.score.into()),
+                Input::Listed(list) => matches.listed(list, found).map(Scalar::from),
                 Input::Terms => {
                     Some(Scalar::List(matches.terms(found).into_iter().map(|it| shown_term(it).into()).collect()))
                 }
@@ -151,12 +151,12 @@ impl<'p> Aggregation<'p> {
                 Input::Text(field) => found.text(field).map(|text| Scalar::Text(text.into())),
             };
         }
-        Ok(self.add_row(found.age(), row, meter)?)
+        Ok(self.add_row((found.key(), found.age()), row, meter)?)
     }
 
     /// An APPLY that needs a missing value has no result, and a comparison with one is false.
     #[inline]
-    fn add_row(&mut self, age: Age, row: &mut [Cell<'_>], meter: &Meter<'_>) -> Result<(), Error> {
+    fn add_row(&mut self, origin: Origin<'_>, row: &mut [Cell<'_>], meter: &Meter<'_>) -> Result<(), Error> {
         meter.spend(WORK_PER_CELL * row.len())?;
         for step in &self.stage.steps {
             let (RowStep::Apply(formula, _) | RowStep::Filter(formula)) = step;
@@ -180,8 +180,8 @@ impl<'p> Aggregation<'p> {
             }
         }
         match &mut self.collector {
-            Collector::Groups(groups) => groups.add(age, row, meter),
-            Collector::Rows(rows) => rows.add(age, row),
+            Collector::Groups(groups) => groups.add(origin.1, row, meter),
+            Collector::Rows(rows) => rows.add(origin, row),
         }
     }
 
@@ -232,7 +232,7 @@ impl<'p> Aggregation<'p> {
         }
         for stage in &pipeline.stages[1..] {
             let mut next = Aggregation::of_stage(pipeline, stage, total, seed);
-            (0..).zip(rows).try_for_each(|(number, mut row)| next.add_row((number, 0), &mut row, &meter))?;
+            (0..).zip(rows).try_for_each(|(number, mut row)| next.add_row((&[], (number, 0)), &mut row, &meter))?;
             (total, rows) = next.end_stage()?;
         }
         let properties = pipeline.properties.iter().map(|property| (property.name.clone(), property.shown)).collect();

@@ -4,6 +4,7 @@ use cairn_json::{Limits, Path, Value, View, text};
 
 use super::Definition;
 use crate::expression::Scalar;
+use crate::number::Number;
 
 impl Definition {
     pub fn has_prefix_of(&self, key: &[u8]) -> bool {
@@ -22,7 +23,7 @@ impl Definition {
             Some(match values.first()?.view() {
                 View::Null => Scalar::Null,
                 View::Bool(flag) => flag.into(),
-                View::Number(number) => Scalar::Number(number.to_f64()),
+                View::Number(number) => Scalar::Number(Number::of_json(number)),
                 View::String(string) => Scalar::Text(string.into()),
                 View::Array(_) | View::Object(_) => text::of(values[0]).into(),
             })

@@ -15,11 +15,11 @@ use crate::error::DefinitionError as Error;
 use crate::expression::Expression;
 use crate::number::{parse_count, parse_number};
 use crate::shape::Coordinates;
-use crate::text::{Language, to_lower_case};
+use crate::text::{Language, lower_letters};
 
 const FIELDS_MAX: usize = 1024;
 const TEXT_FIELDS_MAX: usize = FieldSet::BITS as usize;
-const STOP_WORDS_MAX: usize = 1024;
+const STOP_WORDS_MAX: usize = 65_536;
 /// A longer time of TEMPORARY counts as this one, which is 136 years.
 const IDLE_SECONDS_MAX: i64 = u32::MAX as i64;
 const HINTS: [&str; 3] = ["MAXTEXTFIELDS", "NOHL", "NOFREQS"];
@@ -213,7 +213,7 @@ impl Definition {
             if words.len() > STOP_WORDS_MAX {
                 return Err(Error::TooMany(STOP_WORDS_MAX, "stop words"));
             }
-            self.stop_words = Some(words.iter().map(|word| to_lower_case(word)).collect());
+            self.stop_words = Some(words.iter().map(|word| lower_letters(word)).collect());
         } else if let Some(seconds) = rest.option("TEMPORARY", seconds)? {
             self.idle_seconds_max = (seconds > 0).then_some(seconds as u64);
         } else if rest.skip("NOOFFSETS") {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::text::to_lower_case;
+use crate::text::{lower_letters, simplified};
 
 type Texts = BTreeSet<Vec<u8>>;
 
@@ -10,21 +10,31 @@ type Texts = BTreeSet<Vec<u8>>;
 pub struct Synonyms {
     words_by_group: BTreeMap<Vec<u8>, Texts>,
     groups_by_word: BTreeMap<Vec<u8>, Texts>,
+    /// The words by the form in which a query compares them. It lacks the words that have this form themselves.
+    spellings: BTreeMap<Vec<u8>, Texts>,
 }
 
 impl Synonyms {
     pub fn add(&mut self, group: &[u8], word: &[u8]) {
-        let word = to_lower_case(word);
+        let word = lower_letters(word);
+        if let Some(form) = Some(simplified(&word)).filter(|form| *form != word) {
+            self.spellings.entry(form).or_default().insert(word.clone());
+        }
         self.words_by_group.entry(group.to_vec()).or_default().insert(word.clone());
         self.groups_by_word.entry(word).or_default().insert(group.to_vec());
     }
 
     /// `word` must be in lower case.
     pub(super) fn remove(&mut self, group: &[u8], word: &[u8]) {
-        for (sets, key, member) in [(&mut self.words_by_group, group, word), (&mut self.groups_by_word, word, group)] {
+        let remove = |sets: &mut BTreeMap<Vec<u8>, Texts>, key: &[u8], member: &[u8]| {
             if sets.get_mut(key).is_some_and(|set| set.remove(member) && set.is_empty()) {
                 sets.remove(key);
             }
+        };
+        remove(&mut self.words_by_group, group, word);
+        remove(&mut self.groups_by_word, word, group);
+        if !self.groups_by_word.contains_key(word) {
+            remove(&mut self.spellings, &simplified(word), word);
         }
     }
 
@@ -47,9 +57,11 @@ impl Synonyms {
         self.groups_by_word.iter()
     }
 
-    /// Iterates over the other words in each group of a word.
+    /// Iterates over the other words in each group of a folded word.
     pub(crate) fn of(&self, word: &[u8]) -> impl Iterator<Item = &[u8]> {
-        let groups = self.groups_by_word.get(word).into_iter().flatten();
+        let form = if self.groups_by_word.is_empty() { Vec::new() } else { simplified(word) };
+        let of_spellings = self.spellings.get(&form).into_iter().flatten().map(|it| &self.groups_by_word[it]);
+        let groups = self.groups_by_word.get(&form).into_iter().chain(of_spellings).flatten();
         groups.flat_map(|group| &self.words_by_group[group]).map(Vec::as_slice).filter(move |other| *other != word)
     }
 }

@@ -13,6 +13,8 @@ use smallvec::SmallVec;
 use self::functions::Function;
 pub use self::scalar::Scalar;
 use crate::error::ExpressionError as Error;
+use crate::number::Number;
+use crate::stack::descend;
 
 /// Limit for all texts that one evaluation reads or makes. The work of each function is linear in them.
 const BYTES_MAX: usize = 128 << 20;
@@ -98,7 +100,10 @@ impl<'a> Evaluation<'a, '_, '_> {
     }
 
     fn value(self, term: &'a Term) -> Result<Scalar<'a>, Error> {
-        let value = self.calculate(term)?;
+        let value = match term {
+            Term::Literal(_) | Term::Property(_) => self.calculate(term)?,
+            _ => descend(|| self.calculate(term))?,
+        };
         self.bytes.set(self.bytes.get() + value.text_bytes());
         if self.bytes.get() > BYTES_MAX { Err(Error::TooMany(BYTES_MAX, "bytes in all its values")) } else { Ok(value) }
     }
@@ -145,7 +150,8 @@ impl Operator {
     fn apply(self, left: &Scalar<'_>, right: &Scalar<'_>) -> Result<Scalar<'static>, Error> {
         let number =
             |value: &Scalar<'_>| value.to_number().ok_or_else(|| Error::NotANumber(value.to_text()[..].into()));
-        let calculate = |calculate: fn(f64, f64) -> f64| Ok(Scalar::Number(calculate(number(left)?, number(right)?)));
+        let calculate =
+            |calculate: fn(Number, Number) -> Number| Ok(Scalar::Number(calculate(number(left)?, number(right)?)));
         match self {
             Operator::Or | Operator::And => unreachable!("they need not evaluate their right side"),
             Operator::Is(order) | Operator::IsNot(order) => match (left.compare(right), order) {
@@ -159,7 +165,7 @@ impl Operator {
             Operator::Multiply => calculate(|left, right| left * right),
             Operator::Divide => calculate(|left, right| left / right),
             Operator::Remainder => calculate(|left, right| left % right),
-            Operator::Power => calculate(f64::powf),
+            Operator::Power => calculate(|left, right| left.to_f64().powf(right.to_f64()).into()),
         }
     }
 }

@@ -10,11 +10,12 @@ use std::cmp::Ordering::{Equal, Greater, Less};
 use super::functions::Function;
 use super::{Expression, Operator, Scalar, Term};
 use crate::error::ExpressionError as Error;
-use crate::number::parse_number;
+use crate::number::Number;
+use crate::stack::descend;
 use crate::text::{can_be_escaped, quoted_length, unescape, word_length};
 
-const BYTES_MAX: usize = 64 << 10;
-const DEPTH_MAX: usize = 64;
+const BYTES_MAX: usize = 1 << 20;
+const DEPTH_MAX: usize = 1024;
 const MATCHED_TERMS_DEFAULT: usize = 100;
 const PROPERTIES_MAX: usize = 1024;
 
@@ -75,9 +76,10 @@ impl<'t> Parser<'t> {
         self.rest.starts_with(signs.as_bytes()) && !self.take(signs.len()).is_empty()
     }
 
-    fn nested(&mut self, parse: fn(&mut Self) -> Result<Term, Error>) -> Result<Term, Error> {
+    fn nested(&mut self, parse: impl FnOnce(&mut Self) -> Result<Term, Error>) -> Result<Term, Error> {
         self.depth += 1;
-        let term = if self.depth > DEPTH_MAX { Err(Error::TooMany(DEPTH_MAX, "levels")) } else { parse(self) };
+        let term =
+            if self.depth > DEPTH_MAX { Err(Error::TooMany(DEPTH_MAX, "levels")) } else { descend(|| parse(self)) };
         self.depth -= 1;
         term
     }
@@ -86,9 +88,18 @@ impl<'t> Parser<'t> {
         let Some(operators) = LEVELS.get(level) else { return self.nested(Parser::power) };
         let (first, mut rest) = (self.chain(level + 1)?, Vec::new());
         while let Some((_, operator)) = operators.iter().find(|(signs, _)| self.skip(signs)) {
-            rest.push((*operator, self.chain(level + 1)?));
+            rest.push((*operator, self.nested(|parser| parser.chain(level + 1))?));
         }
-        Ok(if rest.is_empty() { first } else { Term::Chain(Box::new(first), rest) })
+        // `(a || b) || c` is one chain. So the parentheses that libraries add for each filter need no deeper tree.
+        let logic = |rest: &[(Operator, Term)]| Some(rest[0].0).filter(|it| matches!(it, Operator::Or | Operator::And));
+        Ok(match first {
+            _ if rest.is_empty() => first,
+            Term::Chain(start, mut earlier) if logic(&earlier) == logic(&rest) => {
+                earlier.append(&mut rest);
+                Term::Chain(start, earlier)
+            }
+            _ => Term::Chain(Box::new(first), rest),
+        })
     }
 
     fn power(&mut self) -> Result<Term, Error> {
@@ -108,7 +119,7 @@ impl<'t> Parser<'t> {
             }
             sign @ (b'-' | b'+') => {
                 self.take(1);
-                let factor = Term::Literal(Scalar::Number(if sign == b'-' { -1.0 } else { 1.0 }));
+                let factor = Term::Literal(Scalar::from(if sign == b'-' { -1.0 } else { 1.0 }));
                 Ok(Term::Chain(Box::new(self.nested(Parser::operand)?), vec![(Operator::Multiply, factor)]))
             }
             b'(' => {
@@ -145,9 +156,9 @@ impl<'t> Parser<'t> {
             byte => byte.is_ascii_digit() || b".eE".contains(&byte),
         };
         let length = (0..self.rest.len()).take_while(is_part).count();
-        let number = parse_number(&self.rest[..length]).ok_or_else(|| self.unexpected("a number"))?;
+        let number = Number::parse(&self.rest[..length]).ok_or_else(|| self.unexpected("a number"))?;
         self.take(length);
-        Ok(Term::Literal(Scalar::Number(number)))
+        Ok(Term::Literal(Scalar::Number(number.as_calculated())))
     }
 
     fn name(&mut self) -> Result<Term, Error> {
@@ -158,7 +169,7 @@ impl<'t> Parser<'t> {
         if !self.skip("(") {
             return match name {
                 b"NULL" => Ok(Term::Literal(Scalar::Null)),
-                b"inf" => Ok(Term::Literal(Scalar::Number(f64::INFINITY))),
+                b"inf" => Ok(Term::Literal(f64::INFINITY.into())),
                 _ => Err(Error::UnknownSymbol(name.into())),
             };
         }
@@ -178,7 +189,7 @@ impl<'t> Parser<'t> {
             b"matched_terms" => {
                 let count = match arguments[..] {
                     [] => MATCHED_TERMS_DEFAULT,
-                    [Term::Literal(Scalar::Number(count))] => count as usize,
+                    [Term::Literal(Scalar::Number(count))] => count.to_f64() as usize,
                     _ => return Err(Error::InvalidArgument("matched_terms")),
                 };
                 Ok(Term::First(Box::new(self.property(super::MATCHED_TERMS.to_vec())?), count))

@@ -4,19 +4,27 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::hash::Hasher;
 
-use crate::number::parse_number;
+use crate::number::Number;
+use crate::text::composed;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Scalar<'a> {
     Null,
-    Number(f64),
+    Number(Number),
     Text(Cow<'a, [u8]>),
     List(Vec<Scalar<'a>>),
 }
 
 impl From<bool> for Scalar<'_> {
     fn from(flag: bool) -> Self {
-        Scalar::Number(flag.into())
+        f64::from(flag).into()
+    }
+}
+
+impl From<f64> for Scalar<'_> {
+    #[inline]
+    fn from(float: f64) -> Self {
+        Scalar::Number(float.into())
     }
 }
 
@@ -30,16 +38,20 @@ impl Scalar<'_> {
     pub fn is_true(&self) -> bool {
         match self {
             Scalar::Null => false,
-            Scalar::Number(number) => *number != 0.0,
+            Scalar::Number(number) => number.to_f64() != 0.0,
             Scalar::Text(text) => !text.is_empty(),
             Scalar::List(items) => !items.is_empty(),
         }
     }
 
-    pub fn to_number(&self) -> Option<f64> {
+    pub(crate) fn to_f64(&self) -> Option<f64> {
+        self.to_number().map(Number::to_f64)
+    }
+
+    pub fn to_number(&self) -> Option<Number> {
         match self {
             Scalar::Number(number) => Some(*number),
-            Scalar::Text(text) => parse_number(text),
+            Scalar::Text(text) => Number::parse(text),
             Scalar::Null | Scalar::List(_) => None,
         }
     }
@@ -47,7 +59,7 @@ impl Scalar<'_> {
     /// Returns an empty text for null and for a list.
     pub fn to_text(&self) -> Cow<'_, [u8]> {
         match self {
-            Scalar::Number(number) => format_number(*number).into_bytes().into(),
+            Scalar::Number(number) => number.to_string().into_bytes().into(),
             Scalar::Text(text) => text[..].into(),
             Scalar::Null | Scalar::List(_) => Cow::default(),
         }
@@ -83,7 +95,7 @@ impl Scalar<'_> {
     pub fn total_order(&self, other: &Scalar<'_>) -> Ordering {
         let rank = |value: &Scalar<'_>| match value {
             Scalar::Null => 0,
-            Scalar::Number(number) => 1 + u8::from(number.is_nan()),
+            Scalar::Number(number) => 1 + u8::from(number.to_f64().is_nan()),
             Scalar::Text(_) => 3,
             Scalar::List(_) => 4,
         };
@@ -105,7 +117,9 @@ impl Scalar<'_> {
     pub(crate) fn hash(&self, hasher: &mut impl Hasher) {
         match self {
             // Adding 0 turns -0 into 0.
-            Scalar::Number(number) if !number.is_nan() => hasher.write_u64((number + 0.0).to_bits()),
+            Scalar::Number(number) if !number.to_f64().is_nan() => {
+                hasher.write_u64((number.to_f64() + 0.0).to_bits() ^ (number.parts().1 as u64).rotate_left(32))
+            }
             Scalar::Null | Scalar::Number(_) => hasher.write_u8(0),
             Scalar::Text(text) => hasher.write(text),
             Scalar::List(items) => items.iter().for_each(|item| item.hash(hasher)),
@@ -127,31 +141,12 @@ impl Scalar<'_> {
     pub(super) fn compare(&self, other: &Scalar<'_>) -> Option<Ordering> {
         match (self, other) {
             (Scalar::Null, _) | (_, Scalar::Null) => Some((*self != Scalar::Null).cmp(&(*other != Scalar::Null))),
-            (Scalar::Text(one), Scalar::Text(other)) => Some(one.cmp(other)),
+            (Scalar::Text(one), Scalar::Text(other)) => Some(composed(one).cmp(&composed(other))),
             (Scalar::List(one), Scalar::List(other)) => {
                 let mut orders = one.iter().zip(other).map(|(one, other)| one.compare(other));
                 orders.find(|order| *order != Some(Ordering::Equal)).unwrap_or(Some(one.len().cmp(&other.len())))
             }
             _ => self.to_number()?.partial_cmp(&other.to_number()?),
         }
-    }
-}
-
-/// Writes all digits of an integer, and otherwise 12, like `%.12g` in C.
-fn format_number(number: f64) -> String {
-    const DIGITS: usize = 12;
-    if number.fract() == 0.0 && number.abs() < i64::MAX as f64 {
-        return (number as i64).to_string();
-    }
-    let scientific = format!("{number:.0$e}", DIGITS - 1);
-    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific.to_lowercase() };
-    let trim = |text: &str| {
-        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }.to_owned()
-    };
-    match exponent.parse::<i32>().expect("the exponent is a number") {
-        exponent if (-4..DIGITS as i32).contains(&exponent) => {
-            trim(&format!("{number:.0$}", (DIGITS as i32 - 1 - exponent) as usize))
-        }
-        exponent => format!("{}e{exponent:+03}", trim(mantissa)),
     }
 }

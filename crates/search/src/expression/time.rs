@@ -8,13 +8,13 @@ use chrono::{DateTime, NaiveDate, Utc};
 use super::Scalar;
 
 fn to_time(value: &Scalar<'_>) -> Option<DateTime<Utc>> {
-    DateTime::from_timestamp(value.to_number().filter(|seconds| !seconds.is_nan())? as i64, 0)
+    DateTime::from_timestamp(value.to_f64().filter(|seconds| !seconds.is_nan())? as i64, 0)
 }
 
 /// Applies `function` to the first value as a time. The result is null if the value is not a time, or is before 1970.
 pub fn with_time(values: &[Scalar<'_>], function: fn(DateTime<Utc>) -> i64) -> Option<Scalar<'static>> {
-    let time = to_time(&values[0]).filter(|_| values[0].to_number() >= Some(0.0));
-    Some(time.map_or(Scalar::Null, |time| Scalar::Number(function(time) as f64)))
+    let time = to_time(&values[0]).filter(|_| values[0].to_f64() >= Some(0.0));
+    Some(time.map_or(Scalar::Null, |time| (function(time) as f64).into()))
 }
 
 pub fn format_time(value: &Scalar<'_>, format: &[u8]) -> Option<Vec<u8>> {

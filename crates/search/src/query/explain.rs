@@ -4,6 +4,8 @@ use std::ops::Bound;
 
 use super::{AndForm, Closeness, Kind, Node, Query, VectorClause, Wanted};
 use crate::definition::{Definition, FieldKind, FieldSet};
+use crate::number::Number;
+use crate::stack::descend;
 use crate::text::{Pattern, WildcardPart, shown_term};
 
 struct Lines<'d> {
@@ -51,10 +53,12 @@ fn describe(pattern: &Pattern) -> String {
 }
 
 /// Returns the number and the sign of its comparison.
-fn describe_bound(bound: Bound<f64>, infinity: f64) -> (String, &'static str) {
+fn describe_bound(bound: Bound<Number>, infinity: f64) -> (String, &'static str) {
+    let text =
+        |number: Number| number.large_integer().map_or(format!("{:.6}", number.to_f64()), |it| format!("{it}.000000"));
     match bound {
-        Bound::Included(number) => (format!("{number:.6}"), "<="),
-        Bound::Excluded(number) => (format!("{number:.6}"), "<"),
+        Bound::Included(number) => (text(number), "<="),
+        Bound::Excluded(number) => (text(number), "<"),
         Bound::Unbounded => (infinity.to_string(), "<="),
     }
 }
@@ -67,7 +71,7 @@ impl Lines<'_> {
     fn block(&mut self, head: &str, fill: impl FnOnce(&mut Self)) {
         self.line(head);
         self.depth += 1;
-        fill(self);
+        descend(|| fill(self));
         self.depth -= 1;
         self.line("}");
     }

@@ -1,7 +1,7 @@
 //! Splits a query into tokens. As in Redis, punctuation that is not an operator only separates words.
 
 use super::Dialect;
-use crate::text::{quoted_length, word_length};
+use crate::text::{characters, first_character, quoted_length, word_length, word_length_until};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token<'q> {
@@ -39,11 +39,13 @@ pub struct Lexer<'q> {
     /// The offsets of `token`.
     pub start: usize,
     end: usize,
+    /// True after `{`. In a tag, only ASCII characters end a word.
+    is_in_braces: bool,
 }
 
 impl<'q> Lexer<'q> {
     pub fn new(text: &'q [u8], dialect: Dialect) -> Lexer<'q> {
-        let mut lexer = Lexer { text, dialect, token: Token::End, start: 0, end: 0 };
+        let mut lexer = Lexer { text, dialect, token: Token::End, start: 0, end: 0, is_in_braces: false };
         lexer.advance();
         lexer
     }
@@ -54,9 +56,15 @@ impl<'q> Lexer<'q> {
 
     /// Moves to the next token, and returns the one before.
     pub fn advance(&mut self) -> Token<'q> {
-        let found = (self.end..self.text.len()).find_map(|start| Some((start, self.token_at(&self.text[start..])?)));
+        let mut next = self.end;
+        let mut starts = characters(&self.text[next..]).map(|it| {
+            next += it.len();
+            next - it.len()
+        });
+        let found = starts.find_map(|start| Some((start, self.token_at(&self.text[start..])?)));
         let (start, (token, length)) = found.unwrap_or((self.text.len(), (Token::End, 0)));
         (self.start, self.end) = (start, start + length);
+        self.is_in_braces = token == Token::Sign(b'{') || self.is_in_braces && token != Token::Sign(b'}');
         std::mem::replace(&mut self.token, token)
     }
 
@@ -98,8 +106,14 @@ impl<'q> Lexer<'q> {
         }
     }
 
+    /// Returns the length of the word at the start of `text`. Outside of a tag, each kind of space ends it.
+    fn word_length(&self, text: &[u8]) -> usize {
+        let is_space = |rest: &[u8]| !self.is_in_braces && first_character(rest).is_some_and(char::is_whitespace);
+        word_length_until(text, is_space)
+    }
+
     fn term_at(&self, text: &'q [u8]) -> Option<(Term<'q>, usize)> {
-        let (word, number) = (word_length(text), number_length(text, self.dialect));
+        let (word, number) = (self.word_length(text), number_length(text, self.dialect));
         match *text.first()? {
             _ if number > 0 && number >= word => Some((Term::Number(&text[..number]), number)),
             _ if word > 0 => Some((Term::Word(&text[..word]), word)),

@@ -5,6 +5,7 @@ mod lexer;
 mod operands;
 mod parser;
 mod vector;
+mod words;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ pub(crate) use self::operands::PATTERN_BYTES_MAX;
 pub(crate) use self::vector::{VectorClause, Wanted};
 use crate::definition::{Definition, FieldKind, FieldSet, Synonyms};
 use crate::error::QueryError;
+use crate::number::Number;
 use crate::place::Circle;
 use crate::shape::{Relation, Shape};
-use crate::text::{Language, Pattern};
+use crate::text::{Language, Pattern, STEM_MARK};
 
 /// The grammar of a query. The dialects 2 to 4 of Redis have the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -171,7 +173,9 @@ impl Query {
     pub fn words(&self) -> Vec<Word> {
         let mut words = Vec::new();
         self.root.visit(&mut |kind| {
-            if let Kind::Word { word, fields, .. } = kind {
+            if let Kind::Word { word, fields, .. } = kind
+                && word.first() != Some(&STEM_MARK)
+            {
                 words.push(Word { text: word.clone(), fields: *fields });
             }
             true
@@ -193,7 +197,7 @@ impl DocumentList {
     }
 }
 
-/// A word of a query, in lower case.
+/// A folded word of a query.
 #[derive(Clone, Debug)]
 pub struct Word {
     pub text: Vec<u8>,
@@ -201,9 +205,10 @@ pub struct Word {
 }
 
 impl Word {
-    /// Returns true if at most `distance` characters must be inserted, removed or replaced to get `other`.
-    pub fn is_near(&self, other: &[u8], distance: usize) -> bool {
-        Pattern::fuzzy(&self.text, distance).matches(other, &crate::meter::Meter::new(&|| false)) == Ok(true)
+    /// Returns a test for folded words. It is true if at most `distance` characters must be inserted, removed or replaced.
+    pub fn nearness_test(&self, distance: usize) -> impl Fn(&[u8]) -> bool + use<> {
+        let pattern = Pattern::fuzzy(&self.text, distance);
+        move |other| pattern.matches(other, &crate::meter::Meter::new(&|| false)) == Ok(true)
     }
 }
 
@@ -212,6 +217,8 @@ pub(crate) struct Node {
     pub kind: Kind,
     /// A factor for the score.
     pub weight: f64,
+    /// The number of levels below this node.
+    height: usize,
 }
 
 impl Node {
@@ -228,18 +235,21 @@ impl Node {
 
     /// Visits this node. If `visit` returns true, goes on with its children.
     pub fn visit<'n>(&'n self, visit: &mut impl FnMut(&'n Kind) -> bool) {
-        let children = match &self.kind {
-            Kind::And { children, .. } | Kind::Or(children) => &children[..],
-            Kind::Not(child) | Kind::Optional(child) => std::slice::from_ref(&**child),
-            _ => &[],
-        };
         if visit(&self.kind) {
-            children.iter().for_each(|child| child.visit(visit));
+            self.kind.children().iter().for_each(|child| child.visit(visit));
         }
     }
 }
 
 impl Kind {
+    fn children(&self) -> &[Node] {
+        match self {
+            Kind::And { children, .. } | Kind::Or(children) => children,
+            Kind::Not(child) | Kind::Optional(child) => std::slice::from_ref(&**child),
+            _ => &[],
+        }
+    }
+
     /// Removes the sounds of all words.
     fn remove_sounds(&mut self) {
         match self {
@@ -255,7 +265,8 @@ impl Kind {
 
 impl From<Kind> for Node {
     fn from(kind: Kind) -> Node {
-        Node { kind, weight: 1.0 }
+        let height = kind.children().iter().map(|child| child.height + 1).max().unwrap_or(0);
+        Node { kind, weight: 1.0, height }
     }
 }
 
@@ -284,8 +295,8 @@ pub(crate) enum Kind {
     },
     Range {
         field: usize,
-        low: Bound<f64>,
-        high: Bound<f64>,
+        low: Bound<Number>,
+        high: Bound<Number>,
     },
     Circle {
         field: usize,

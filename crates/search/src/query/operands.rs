@@ -6,26 +6,25 @@
 //!          | @field:[longitude latitude radius unit] | @field:[relation $shape]
 //! ```
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::lexer::{Term, Token};
 use super::parser::{Parsed, Parser};
-use super::{AndForm, Closeness, Dialect, Expander, Kind, Node, text_fields};
+use super::{Dialect, Kind, Node, text_fields};
 use crate::definition::{FieldKind, FieldSet};
 use crate::error::QueryError;
-use crate::number::parse_number;
+use crate::number::Number;
 use crate::place::Circle;
 use crate::shape::{Relation, Shape};
-use crate::text::{
-    Language, Pattern, can_be_escaped, chinese_words, for_each_word, marked_sound, to_lower_case, unescape,
-};
+use crate::text::{Pattern, can_be_escaped, folded, tag_form, trim, unescape};
 
 const FUZZY_DISTANCE_MAX: usize = 3;
+/// Limit for the tags of a query. A tag needs less memory than another operand.
+const TAGS_MAX: usize = 1_000_000;
 /// Checking a large polygon takes milliseconds.
 const SHAPES_MAX: usize = 64;
 /// The time to compare a wildcard or a fuzzy word with each term grows with its length.
-pub(crate) const PATTERN_BYTES_MAX: usize = 256;
+pub(crate) const PATTERN_BYTES_MAX: usize = 4096;
 
 impl<'a> Parser<'a> {
     pub fn parameter(&self, name: &[u8]) -> Result<&'a [u8], QueryError> {
@@ -63,20 +62,15 @@ impl<'a> Parser<'a> {
     }
 
     /// Takes a token with `*`, or a wildcard. Returns `None` for another token.
-    fn take_pattern(&mut self, normalize: fn(&[u8]) -> Vec<u8>) -> Result<Option<Pattern>, QueryError> {
+    fn take_pattern(&mut self, form: impl Fn(&[u8]) -> Vec<u8>) -> Result<Option<Pattern>, QueryError> {
         let pattern = match self.lexer.token {
             Token::Affix { term, is_open_at_start, is_open_at_end } => {
-                let text = normalize(&self.text_of(term)?);
-                match (is_open_at_start, is_open_at_end) {
-                    (true, true) => Pattern::Infix(text),
-                    (true, false) => Pattern::Suffix(text),
-                    (false, _) => Pattern::Prefix(text),
-                }
+                Pattern::affix(form(&self.text_of(term)?), is_open_at_start, is_open_at_end)
             }
             Token::Wildcard(text) => {
                 let text = short(text.strip_prefix(b"$").map_or(Ok(text), |name| self.parameter(name))?)?;
                 self.count_operand(text.len())?;
-                Pattern::wildcard(&normalize(text))
+                Pattern::wildcard(text, form)
             }
             _ => return Ok(None),
         };
@@ -87,14 +81,21 @@ impl<'a> Parser<'a> {
     // ---- text ---------------------------------------------------------------------------------------------------
 
     pub fn operand(&mut self) -> Parsed {
-        if let Some(pattern) = self.take_pattern(to_lower_case)? {
+        if let Token::Affix { term, is_open_at_start, is_open_at_end } = self.lexer.token {
+            let text = self.text_of(term)?;
+            self.lexer.advance();
+            let affix = |word, [is_first, is_last]: [bool; 2]| {
+                Pattern::affix(word, is_open_at_start && is_first, is_open_at_end && is_last)
+            };
+            return self.patterns(&text, affix).map(Some);
+        } else if let Some(pattern) = self.take_pattern(self.word_form())? {
             return Ok(Some(Kind::Words { pattern, fields: self.fields }.into()));
         }
         let mut ahead = self.lexer;
         ahead.advance();
         match self.lexer.token {
             Token::Sign(b'%') => self.fuzzy_word(),
-            Token::Term(Term::Quoted(text)) => self.phrase(text),
+            Token::Term(Term::Quoted(text)) => self.quoted(text),
             Token::Term(Term::Word(b"ismissing")) if ahead.token == Token::Sign(b'(') => self.missing(),
             Token::Term(Term::Word(_) | Term::Number(_)) if self.options.dialect == Dialect::First => self.word_list(),
             _ => self.take_word(),
@@ -103,38 +104,11 @@ impl<'a> Parser<'a> {
 
     fn take_word(&mut self) -> Parsed {
         let token = self.lexer.token;
-        let word = to_lower_case(&self.take_text("a word, a field or a parenthesis")?);
-        Ok(match token {
-            Token::Term(Term::Word(_)) if !self.options.keeps_stop_words && self.definition.is_stop_word(&word) => None,
-            Token::Term(Term::Number(_)) => Some(self.exact_word(word)),
-            _ if self.stemmer.language() == Language::CHINESE && !word.is_ascii() => self.chinese_text(&word)?,
-            _ => Some(self.word_with_synonyms(word)?),
-        })
-    }
-
-    /// Returns the AND of the words in a text without spaces.
-    fn chinese_text(&mut self, text: &[u8]) -> Parsed {
-        let mut all = None;
-        for word in chinese_words(text).into_iter().map(|place| &text[place]) {
-            self.count_operand(0)?;
-            if self.options.keeps_stop_words || !self.definition.is_stop_word(word) {
-                let word = self.word_with_synonyms(word.to_vec())?;
-                all = self.both(all, Some(word));
-            }
+        let text = self.take_text("a word, a field or a parenthesis")?;
+        match token {
+            Token::Term(Term::Number(_)) => Ok(Some(self.exact_word(folded(&text)))),
+            _ => self.term(&text, !matches!(token, Token::Term(Term::Word(_)))),
         }
-        Ok(all)
-    }
-
-    fn word_with_synonyms(&mut self, word: Vec<u8>) -> Result<Node, QueryError> {
-        let known = self.options.synonyms.filter(|_| self.options.expands(Expander::Synonyms));
-        let mut synonyms = BTreeSet::new();
-        for synonym in known.into_iter().flat_map(|known| known.of(&word)) {
-            self.count_operand(synonym.len())?;
-            synonyms.insert(synonym.to_vec());
-        }
-        let mut nodes = vec![self.word_with_stems(word)];
-        nodes.extend(synonyms.into_iter().map(|synonym| self.exact_word(synonym)));
-        Ok(if nodes.len() == 1 { nodes.remove(0) } else { Kind::Or(nodes).into() })
     }
 
     /// In the first dialect, words that follow each other bind tighter than any operator. A stop word ends them, and so
@@ -154,27 +128,7 @@ impl<'a> Parser<'a> {
         Ok(list)
     }
 
-    fn exact_word(&self, word: Vec<u8>) -> Node {
-        Kind::Word { word, fields: self.fields, stems: Vec::new(), stem_fields: 0, sound: None }.into()
-    }
-
-    /// A word also stands for the words with its stem, for the stem itself, and for the words with its sound.
-    fn word_with_stems(&self, word: Vec<u8>) -> Node {
-        let stem_fields = match self.fields {
-            _ if !self.options.expands(Expander::Stems) => 0,
-            FieldSet::MAX => FieldSet::MAX,
-            fields => fields & text_fields(self.definition, |_, options| options.stems),
-        };
-        let marked = (stem_fields != 0).then(|| self.stemmer.marked_stem(&word)).flatten();
-        let plain = marked.as_ref().map(|marked| marked[1..].to_vec()).filter(|stem| *stem != word);
-        let has_sound = self.fields & self.sound_fields != 0 && self.options.expands(Expander::Sounds);
-        let (stems, sound) =
-            (marked.into_iter().chain(plain).collect(), has_sound.then(|| marked_sound(&word)).flatten());
-        Kind::Word { word, fields: self.fields, stems, stem_fields, sound }.into()
-    }
-
-    /// Leaves out stop words, as the index does.
-    fn phrase(&mut self, text: &[u8]) -> Parsed {
+    fn quoted(&mut self, text: &[u8]) -> Parsed {
         let offset = self.lexer.start;
         self.lexer.advance();
         self.count_operand(0)?;
@@ -185,29 +139,15 @@ impl<'a> Parser<'a> {
                 .then(|| Some(self.exact_word(Vec::new())))
                 .ok_or(QueryError::MissingOption { offset, option: "INDEXEMPTY" });
         }
-        let (mut children, mut counted) = (Vec::new(), Ok(()));
-        for_each_word(text, self.stemmer.language(), &mut Vec::new(), |word| {
-            counted = counted.clone().and_then(|()| self.count_operand(word.len()));
-            if counted.is_ok() && !self.definition.is_stop_word(word) {
-                children.push(self.exact_word(word.to_vec()));
-            }
-        });
-        counted?;
-        Ok(Some(
-            if children.is_empty() {
-                Kind::Nothing
-            } else {
-                Kind::And { children, closeness: Closeness::PHRASE, form: AndForm::Phrase }
-            }
-            .into(),
-        ))
+        self.phrase(text).map(Some)
     }
 
     fn fuzzy_word(&mut self) -> Parsed {
         let distance = (0..FUZZY_DISTANCE_MAX).take_while(|_| self.skip(b'%')).count();
-        let word = to_lower_case(short(&self.take_text("a word after one to three %")?)?);
+        let text = self.take_text("a word after one to three %")?;
+        short(&text)?;
         (0..distance).try_for_each(|_| self.expect(b'%', "as many % as before the word"))?;
-        Ok(Some(Kind::Words { pattern: Pattern::fuzzy(&word, distance), fields: self.fields }.into()))
+        self.patterns(&text, |word, _| Pattern::fuzzy(&word, distance)).map(Some)
     }
 
     // ---- other fields -------------------------------------------------------------------------------------------
@@ -232,32 +172,44 @@ impl<'a> Parser<'a> {
     pub fn tags(&mut self, offset: usize, name: &[u8]) -> Result<Node, QueryError> {
         let (index, mut patterns) = (self.find_field(offset, name, "TAG")?, Vec::new());
         let field = index.map(|index| &self.definition.fields[index]);
-        let is_case_sensitive =
-            field.is_some_and(|field| matches!(&field.kind, FieldKind::Tag(options) if options.is_case_sensitive));
-        let normalize = if is_case_sensitive { <[u8]>::to_vec } else { to_lower_case };
+        let options =
+            field.and_then(|field| if let FieldKind::Tag(options) = &field.kind { Some(options) } else { None });
+        let is_case_sensitive = options.is_some_and(|options| options.is_case_sensitive);
+        let form = |tag: &[u8]| tag_form(tag, is_case_sensitive, &mut Vec::new()).to_vec();
         while patterns.is_empty() || self.skip(b'|') {
-            if let Some(pattern) = self.take_pattern(normalize)? {
+            if let Some(pattern) = self.take_pattern(form)? {
                 patterns.push(pattern);
                 continue;
             }
-            let mut words = vec![self.take_text("a tag")?];
+            let (operand_count, mut words) = (self.operand_count, vec![self.take_text("a tag")?]);
             while let Token::Term(_) = self.lexer.token {
                 words.push(self.take_text("a word")?);
             }
-            let tag = normalize(&words.join(&b' '));
+            (self.operand_count, self.tag_count) = (operand_count, self.tag_count + 1);
+            if self.tag_count > TAGS_MAX {
+                return Err(QueryError::TooMany(TAGS_MAX, "tags"));
+            }
+            let tag = words.join(&b' ');
             if tag.is_empty() && field.is_some_and(|field| !field.indexes_empty) {
                 return Err(QueryError::MissingOption { offset, option: "INDEXEMPTY" });
             }
-            patterns.push(Pattern::Exact(tag));
+            // The lexer has removed only the ASCII spaces around the tag.
+            let is_trimmed = !tag.is_ascii() && options.is_some_and(|options| options.separator.is_some());
+            patterns.push(Pattern::Exact(form(if is_trimmed { trim(&tag) } else { &tag })));
         }
+        self.count_operand(0)?;
         self.expect(b'}', "| or }")?;
         Ok(index.map_or(Kind::Nothing, |field| Kind::Tags { field, patterns }).into())
     }
 
     pub fn number(&mut self) -> Result<f64, QueryError> {
+        self.exact_number().map(Number::to_f64)
+    }
+
+    fn exact_number(&mut self) -> Result<Number, QueryError> {
         let is_negative = std::iter::from_fn(|| self.skip(b'-').then_some(())).count() % 2 == 1;
         let (offset, text) = (self.lexer.start, self.take_text("a number")?);
-        let number = parse_number(&text).ok_or_else(|| QueryError::InvalidValue {
+        let number = Number::parse(&text).ok_or_else(|| QueryError::InvalidValue {
             offset,
             value: text[..].into(),
             expected: "a number",
@@ -265,13 +217,13 @@ impl<'a> Parser<'a> {
         Ok(if is_negative { -number } else { number })
     }
 
-    fn bound(&mut self) -> Result<(Bound<f64>, f64), QueryError> {
+    fn bound(&mut self) -> Result<(Bound<Number>, Number), QueryError> {
         let is_excluded = self.skip(b'(');
-        self.number()
+        self.exact_number()
             .map(|number| (if is_excluded { Bound::Excluded(number) } else { Bound::Included(number) }, number))
     }
 
-    fn range(&self, offset: usize, name: &[u8], low: Bound<f64>, high: Bound<f64>) -> Result<Node, QueryError> {
+    fn range(&self, offset: usize, name: &[u8], low: Bound<Number>, high: Bound<Number>) -> Result<Node, QueryError> {
         Ok(self
             .find_field(offset, name, "NUMERIC")?
             .map_or(Kind::Nothing, |field| Kind::Range { field, low, high })
@@ -279,7 +231,7 @@ impl<'a> Parser<'a> {
     }
 
     pub fn comparison(&mut self, offset: usize, name: &[u8], comparison: &str) -> Result<Node, QueryError> {
-        let number = self.number()?;
+        let number = self.exact_number()?;
         let bound = if comparison.ends_with('=') { Bound::Included(number) } else { Bound::Excluded(number) };
         match comparison {
             "==" => self.range(offset, name, bound, bound),
@@ -325,6 +277,7 @@ impl<'a> Parser<'a> {
                 Err(invalid(format!("{first} {second}"), "the lower bound first"))
             };
         }
+        let (first, second) = (first.to_f64(), second.to_f64());
         let (radius, unit) = (self.number()?, self.take_text("the unit of the radius")?);
         self.expect(b']', "]")?;
         let unit_m = match &unit.to_ascii_lowercase()[..] {

@@ -15,12 +15,15 @@ use crate::definition::{Definition, FieldKind, FieldSet};
 use crate::error::QueryError;
 use crate::number::parse_number;
 use crate::shape::Relation;
-use crate::text::Stemmer;
+use crate::stack::descend;
+use crate::text::{Stemmer, StopWords};
 
-const DEPTH_MAX: usize = 128;
-const OPERANDS_MAX: usize = 100_000;
+/// Limit for operators inside each other. A chain such as `((a | b) | c) | d` is one level.
+const DEPTH_MAX: usize = 1024;
+const TOO_DEEP: QueryError = QueryError::TooMany(DEPTH_MAX, "levels of operators");
+const OPERANDS_MAX: usize = 250_000;
 /// Limit for the texts of all operands. A query can use a large parameter many times.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 64 << 20;
 
 pub(super) type Parsed = Result<Option<Node>, QueryError>;
 
@@ -47,12 +50,14 @@ pub(super) struct Parser<'a> {
     pub options: &'a QueryOptions<'a>,
     pub parameters: BTreeMap<&'a [u8], &'a [u8]>,
     pub stemmer: Stemmer,
+    pub stop_words: StopWords<'a>,
     /// The text fields in which words count at this place of the query.
     pub fields: FieldSet,
     /// The text fields with PHONETIC.
     pub sound_fields: FieldSet,
     depth: usize,
-    operand_count: usize,
+    pub operand_count: usize,
+    pub tag_count: usize,
     operand_bytes: usize,
     /// How many fields the query has named so far.
     pub field_count: usize,
@@ -72,10 +77,12 @@ pub(super) fn parse(
         options,
         parameters: options.parameters.iter().map(|[name, value]| (*name, *value)).collect(),
         stemmer: Stemmer::new(options.language.unwrap_or(definition.language)),
+        stop_words: StopWords::of(definition),
         fields: if named == 0 || !definition.tells_fields_apart { FieldSet::MAX } else { named },
         sound_fields: text_fields(definition, |_, options| options.has_sounds),
         depth: 0,
         operand_count: 0,
+        tag_count: 0,
         operand_bytes: 0,
         field_count: 0,
         shape_count: 0,
@@ -140,7 +147,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses a query, or the text in parentheses.
+    /// Parses a query without its KNN clause.
     fn whole(&mut self) -> Parsed {
         if self.skip(b'*') {
             self.count_operand(0).map(|()| Some(Kind::All.into()))
@@ -152,10 +159,33 @@ impl Parser<'_> {
     fn expression(&mut self, outer: Binding) -> Parsed {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(QueryError::TooMany(DEPTH_MAX, "levels of operators"));
+            return Err(TOO_DEEP);
         }
-        let (fields_before, mut has_or) = (self.field_count, false);
-        let mut left = self.prefixed()?;
+        let node = descend(|| self.chain(outer));
+        self.depth -= 1;
+        node
+    }
+
+    /// Parses the parentheses at the start of an expression in a loop, because libraries add a pair for each filter.
+    fn chain(&mut self, outer: Binding) -> Parsed {
+        let (fields_before, mut open_count) = (self.field_count, 0_usize);
+        while self.skip(b'(') {
+            open_count += 1;
+        }
+        let is_all = open_count > 0 && self.lexer.token == Token::Sign(b'*');
+        let mut left = if is_all { self.whole()? } else { self.prefixed()? };
+        for closed_count in 0..open_count {
+            if closed_count > 0 || !is_all {
+                left = self.operators(left, Binding::Lowest, fields_before)?;
+            }
+            self.expect(b')', "a closing parenthesis")?;
+        }
+        self.operators(left, outer, fields_before)
+    }
+
+    /// Parses the operators after `left` that bind tighter than `outer`. `fields_before` is `field_count` before `left`.
+    fn operators(&mut self, mut left: Option<Node>, outer: Binding, fields_before: usize) -> Parsed {
+        let mut has_or = false;
         while self.next_binding() > outer {
             left = match self.next_binding() {
                 Binding::Arrow => self.attributes(left)?,
@@ -172,8 +202,10 @@ impl Parser<'_> {
                     self.both(left, right)
                 }
             };
+            if left.as_ref().is_some_and(|node| node.height > DEPTH_MAX) {
+                return Err(TOO_DEEP);
+            }
         }
-        self.depth -= 1;
         Ok(left)
     }
 
@@ -187,9 +219,6 @@ impl Parser<'_> {
         } else if self.skip(b'~') {
             let child = self.expression(self.by_dialect(Binding::Tilde, Binding::Prefix))?;
             Ok(child.map(|child| Kind::Optional(Box::new(child)).into()))
-        } else if self.skip(b'(') {
-            let inner = self.whole()?;
-            self.expect(b')', "a closing parenthesis").map(|()| inner)
         } else if let Token::Field(name) = self.lexer.token {
             self.field(name)
         } else {
@@ -257,6 +286,7 @@ impl Parser<'_> {
             (left, right) => return left.or(right),
         };
         if let Kind::And { children, form: AndForm::Open, .. } = &mut left.kind {
+            left.height = left.height.max(right.height + 1);
             children.push(right);
             return Some(left);
         }
@@ -320,9 +350,10 @@ impl Parser<'_> {
 
 fn either(left: Option<Node>, right: Option<Node>) -> Option<Node> {
     match (left, right) {
-        (Some(Node { kind: Kind::Or(mut children), weight: 1.0 }), Some(right)) => {
+        (Some(Node { kind: Kind::Or(mut children), weight: 1.0, height }), Some(right)) => {
+            let height = height.max(right.height + 1);
             children.push(right);
-            Some(Kind::Or(children).into())
+            Some(Node { kind: Kind::Or(children), weight: 1.0, height })
         }
         (Some(left), Some(right)) => Some(Kind::Or(vec![left, right]).into()),
         (left, right) => left.or(right),

@@ -28,10 +28,23 @@ impl<T: Copy, C: Fn(&T, &T) -> Ordering> Best<T, C> {
         if self.last.is_none_or(|last| (self.compare)(&item, &last).is_lt()) {
             self.items.push(item);
             if self.items.len() / 2 >= self.count {
-                self.last = Some(*self.items.select_nth_unstable_by(self.count - 1, &self.compare).1);
-                self.items.truncate(self.count);
+                self.tighten();
             }
         }
+    }
+
+    /// Moves the cutoff to the last item that is needed, if there are enough.
+    pub fn tighten(&mut self) {
+        if self.items.len() > self.count || self.items.len() == self.count && self.last.is_none() {
+            self.last = Some(*self.items.select_nth_unstable_by(self.count - 1, &self.compare).1);
+            self.items.truncate(self.count);
+        }
+    }
+
+    /// Returns the items in any order.
+    pub fn into_unsorted(mut self) -> Vec<T> {
+        self.tighten();
+        self.items
     }
 
     /// Returns the items in their order.

@@ -4,11 +4,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::{Hit, SortValue};
+use crate::bitmap::ListIndex;
 use crate::error::QueryError;
 use crate::meter::Meter;
+use crate::number::Number;
 use crate::query::{DocumentList, PATTERN_BYTES_MAX, Word};
 use crate::segment::{Inverted, Segment};
 use crate::text::Pattern;
+
+/// To sort one match takes as long as to walk this many documents in the order of their keys.
+const DOCUMENTS_PER_SORTED_MATCH: usize = 64;
 
 pub(crate) struct SegmentMatches<'s> {
     pub segment: &'s Segment,
@@ -38,6 +43,17 @@ impl<'s> SegmentMatches<'s> {
         (0..).map_while(|index| self.get(index))
     }
 
+    /// Iterates over the indexes into `documents`, in the order of the keys.
+    fn indexes_by_key(&self) -> Box<dyn Iterator<Item = usize> + '_> {
+        if self.documents.len() * DOCUMENTS_PER_SORTED_MATCH > self.segment.len() {
+            let list = ListIndex::new(&self.documents);
+            return Box::new((0..self.segment.len()).filter_map(move |place| list.find(self.inverted.by_key(place))));
+        }
+        let mut indexes: Vec<usize> = (0..self.documents.len()).collect();
+        indexes.sort_unstable_by_key(|index| self.segment.key(self.documents[*index]));
+        Box::new(indexes.into_iter())
+    }
+
     #[inline]
     fn get(&self, index: usize) -> Option<Match<'s>> {
         let (document, score) = (*self.documents.get(index)?, self.scores.get(index).copied().unwrap_or(0.0));
@@ -65,13 +81,17 @@ impl<'s> Matches<'s> {
         self.1.get(list)?.value(found.age().0)
     }
 
-    /// Iterates with the oldest first.
-    pub(crate) fn by_age(&self) -> impl Iterator<Item = Match<'s>> {
-        let head = |part: usize, index| Some(Reverse((self.0[part].get(index)?.age(), part, index)));
-        let mut heads: BinaryHeap<_> = (0..self.0.len()).filter_map(|part| head(part, 0)).collect();
+    /// Iterates in the order of the keys.
+    pub(crate) fn by_key(&self) -> impl Iterator<Item = Match<'s>> {
+        let mut rests: Vec<_> = self.0.iter().map(SegmentMatches::indexes_by_key).collect();
+        let mut head = move |part: usize| {
+            let index = rests[part].next()?;
+            Some(Reverse((self.0[part].get(index)?.key(), part, index)))
+        };
+        let mut heads: BinaryHeap<_> = (0..self.0.len()).filter_map(&mut head).collect();
         std::iter::from_fn(move || {
             let Reverse((_, part, index)) = heads.pop()?;
-            heads.extend(head(part, index + 1));
+            heads.extend(head(part));
             self.0[part].get(index)
         })
     }
@@ -154,7 +174,7 @@ impl<'s> Match<'s> {
 
     /// Returns the first value of a numeric field.
     #[inline]
-    pub(crate) fn number(self, field: usize) -> Option<f64> {
+    pub(crate) fn number(self, field: usize) -> Option<Number> {
         let numbers = &self.inverted.fields[field].numbers;
         numbers.value(numbers.rank(self.document))
     }

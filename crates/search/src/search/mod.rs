@@ -18,7 +18,7 @@ pub(crate) use self::best::Best;
 use self::documents::Documents;
 pub(crate) use self::matches::SegmentMatches;
 pub use self::matches::{Match, Matches};
-use self::order::{Candidate, compare, first_by_field, shortest};
+use self::order::{Candidate, First, compare};
 pub use self::order::{Order, SortValue};
 use self::plan::{Planner, Step};
 use self::score::Formula;
@@ -203,14 +203,23 @@ impl Scoring<'_, '_> {
         Ok(scores)
     }
 
-    /// Returns matches in ascending order. The `count` ones with the highest scores are among them.
-    fn candidates<'m>(&self, view: &SegmentView<'_>, matches: &'m Set, count: usize) -> Cow<'m, [u32]> {
+    /// Returns matches in ascending order. Those with the highest scores are among them, unless they sort after `last`.
+    fn candidates<'m>(
+        &self,
+        first: First<'m, '_>,
+        context: &Context<'_, '_>,
+        last: Option<&Candidate<'_>>,
+    ) -> Cow<'m, [u32]> {
         let is_bm25 = matches!(self.scorer, Scorer::Bm25 | Scorer::Normalized | Scorer::Tangent(_));
-        if is_bm25 && self.root.prefers_short_documents() && view.part.segment.has_one_positive_score() {
-            shortest(view.inverted, matches, count).into()
-        } else {
-            matches.list()
+        let (segment, inverted) = (&first.view.part.segment, first.view.inverted);
+        if !is_bm25 || !self.root.prefers_short_documents() || !segment.has_one_positive_score() {
+            return first.matches.list();
         }
+        let last = last.filter(|last| last.source.score(last.document) == segment.score(0));
+        let cutoff = last.map(|last| (context.segments[last.segment].inverted.length(last.document), last.key()));
+        let mut documents = first.by_rank(|document| inverted.length(document), inverted.length_min(), cutoff);
+        documents.sort_unstable();
+        documents.into()
     }
 
     fn add_scores(&self, context: &Context<'_, '_>, candidates: &mut [Candidate<'_>]) -> Result<(), QueryError> {
@@ -298,37 +307,57 @@ impl Snapshot {
         });
         let (mut total, mut highest) = (0, 0.0_f64);
         let outcome = context.segments.iter().enumerate().try_for_each(|(index, view)| {
-            let (selector, segment) = (Selector { context: &context, index }, &view.part.segment);
+            let (selector, segment) = (Selector { context: &context, index }, &*view.part.segment);
             let matches = context.live_matches(index, &root, options.filter)?;
             let candidate =
-                |document, score, value| Candidate { score, value, id: segment.id(document), segment: index, document };
+                |document, score, value| Candidate { score, value, source: segment, segment: index, document };
+            let first = First { view, matches: &matches, match_count: matches.count(), count: options.count };
+            if first.match_count == 0 {
+                return Ok(());
+            }
             if let Some(scoring) = scores_all {
-                let documents = scoring.candidates(view, &matches, options.count);
+                let documents =
+                    scoring.candidates(first, &context, best.bound().filter(|_| options.order == Order::Score));
+                // If all keys of the segment are after the cutoff, a hit needs a higher score.
+                let last = best.bound().filter(|last| last.key() < segment.key(view.inverted.by_key(0)));
+                let losing_score = last.map(|last| last.score);
                 for (score, document) in scoring.scores(selector, &documents)?.into_iter().zip(&*documents) {
                     highest = highest.max(score);
-                    if options.order == Order::Score && best.bound().is_none_or(|bound| score >= bound.score) {
+                    if options.order == Order::Score
+                        && best.bound().is_none_or(|bound| score >= bound.score)
+                        && Some(score) != losing_score
+                    {
                         best.offer(candidate(*document, score, SortValue::Missing));
                     }
                 }
             }
-            total += matches.count();
+            total += first.match_count;
             match options.order {
                 _ if options.count == 0 => {}
                 Order::Field { field, is_descending } => {
                     let (kind, data) = (&self.definition.fields[field].kind, &view.inverted.fields[field]);
-                    let first = first_by_field(kind, data, &matches, is_descending, options.count);
+                    let first = first.by_field(kind, data, is_descending);
                     first.into_iter().for_each(|(document, value)| best.offer(candidate(document, 0.0, value)));
                 }
                 Order::Distance { list, .. } => matches.for_each(|document| {
                     let distance = query.distance(list, segment.id(document)).filter(|distance| !distance.is_nan());
-                    best.offer(candidate(document, 0.0, distance.map_or(SortValue::Missing, SortValue::Number)));
+                    best.offer(candidate(
+                        document,
+                        0.0,
+                        distance.map_or(SortValue::Missing, |it| SortValue::Number(it.into())),
+                    ));
                 }),
                 Order::Score if scoring.is_some() => {}
-                Order::Score | Order::Age => {
+                Order::Score => {
+                    let first = first.by_rank(|_| 0, 0, best.bound().map(|last| (0, last.key())));
+                    first.into_iter().for_each(|document| best.offer(candidate(document, 0.0, SortValue::Missing)));
+                }
+                Order::Age => {
                     let first = matches.first(options.count);
                     first.iter().for_each(|document| best.offer(candidate(*document, 0.0, SortValue::Missing)));
                 }
             }
+            best.tighten();
             Ok(())
         });
         let is_complete = outcome != Err(QueryError::Stopped);
@@ -340,9 +369,9 @@ impl Snapshot {
         if let Some(scoring) = scoring.as_ref().filter(|_| options.order != Order::Score) {
             scoring.add_scores(&context, &mut candidates)?;
         }
-        let hit = |Candidate { score, value, id, segment, document }| Hit {
+        let hit = |Candidate { score, value, segment, document, .. }| Hit {
             slot: self.parts[segment].segment.slot(document),
-            id,
+            id: self.parts[segment].segment.id(document),
             key: self.parts[segment].segment.key(document),
             score: scorer.map_or(score, |scorer| scorer.scale(score, highest)),
             sort_value: value,

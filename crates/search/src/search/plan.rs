@@ -1,23 +1,25 @@
 //! A *plan* is a query whose terms were looked up in each segment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::{Bound, Range};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Context, SegmentView};
 use crate::definition::FieldSet;
 use crate::error::QueryError;
+use crate::number::Number;
 use crate::place::Circle;
 use crate::query::{Closeness, DocumentList, Kind, Node, PatternLimits};
 use crate::segment::{Postings, Terms};
 use crate::shape::{Relation, Shape};
+use crate::stack::descend;
 use crate::text::Pattern;
 
-/// Limit for the terms of a query, with stems and the words of patterns.
-const TERMS_MAX: usize = 400_000;
-/// Limit for the lists of all terms in all segments. Each needs 56 bytes.
-const LISTS_MAX: usize = 4 << 20;
+/// Limit for the lists of all terms in all segments. Each needs 12 bytes, and each term needs 32.
+const LISTS_MAX: usize = 100_000_000;
 /// Limit for ANDs with a slop or an order inside each other, with a union between them. Each such level doubles the work.
 const CLOSE_LEVELS_MAX: usize = 8;
 
@@ -31,8 +33,8 @@ pub enum StepKind<'s> {
     Terms(TermsStep<'s>),
     Range {
         field: usize,
-        low: Bound<f64>,
-        high: Bound<f64>,
+        low: Bound<Number>,
+        high: Bound<Number>,
     },
     Circle {
         field: usize,
@@ -55,11 +57,12 @@ pub enum StepKind<'s> {
 }
 
 /// Matches the documents that have any of some terms.
-#[derive(Default)]
 pub struct TermsStep<'s> {
     pub terms: Vec<Term>,
     /// Sorted by segment.
-    lists: Vec<List<'s>>,
+    lists: Vec<ListPlace>,
+    /// For each segment, the words or tags in which the terms were looked up.
+    dictionaries: Rc<[&'s Terms]>,
     /// True for the terms of one pattern. Only the best one counts for the score.
     pub is_expansion: bool,
     /// True for whole tags.
@@ -76,21 +79,60 @@ pub struct Term {
 
 /// The postings of a term in one segment.
 pub struct List<'s> {
-    segment: usize,
     /// An index into [`TermsStep::terms`].
     pub term: usize,
-    pub text: &'s [u8],
+    dictionary: &'s Terms,
+    index: usize,
     pub postings: Postings<'s>,
 }
 
+impl<'s> List<'s> {
+    pub fn text(&self) -> &'s [u8] {
+        self.dictionary.term(self.index)
+    }
+}
+
+/// The short form of a [`List`]. A pattern can have millions.
+struct ListPlace {
+    segment: u32,
+    term: u32,
+    /// The index of the term in the dictionary of the segment.
+    index: u32,
+}
+
 impl<'s> TermsStep<'s> {
-    pub fn lists(&self, segment: usize) -> &[List<'s>] {
-        let start = self.lists.partition_point(|list| list.segment < segment);
-        &self.lists[start..start + self.lists[start..].partition_point(|list| list.segment == segment)]
+    pub fn lists(&self, segment: usize) -> impl ExactSizeIterator<Item = List<'s>> + Clone {
+        let later = &self.lists[self.lists.partition_point(|list| (list.segment as usize) < segment)..];
+        let dictionary = self.dictionaries[segment];
+        later[..later.partition_point(|list| list.segment as usize == segment)].iter().map(move |place| {
+            let index = place.index as usize;
+            List { term: place.term as usize, dictionary, index, postings: dictionary.postings(index) }
+        })
     }
 }
 
 impl Step<'_> {
+    /// Replaces each child that has the same operator by its own children.
+    fn flattened(mut self) -> Self {
+        let (children, is_union) = match &mut self.kind {
+            StepKind::Or(children) => (children, true),
+            StepKind::And(children, closeness) if *closeness == Closeness::default() => (children, false),
+            _ => return self,
+        };
+        for child in std::mem::take(children) {
+            match child {
+                Step { kind: StepKind::Or(inner), weight: 1.0 } if is_union => children.extend(inner),
+                Step { kind: StepKind::And(inner, Closeness { slop: None, is_in_order: false }), weight: 1.0 }
+                    if !is_union =>
+                {
+                    children.extend(inner)
+                }
+                child => children.push(child),
+            }
+        }
+        self
+    }
+
     /// Returns how many ANDs that compare positions are inside each other, with a union between them.
     fn close_levels(&self, is_in_union: bool) -> usize {
         let deepest = |children: &[Step<'_>], is_in_union| children.iter().map(|it| it.close_levels(is_in_union)).max();
@@ -140,7 +182,8 @@ pub struct Planner<'c, 's> {
     needs_scores: bool,
     lists: &'c [DocumentList],
     limits: PatternLimits,
-    term_count: usize,
+    /// The dictionaries of all segments, by the field of their tags. `None` stands for the words.
+    known_dictionaries: BTreeMap<Option<usize>, Rc<[&'s Terms]>>,
     list_count: usize,
 }
 
@@ -151,7 +194,7 @@ impl<'c, 's> Planner<'c, 's> {
         lists: &'c [DocumentList],
         limits: PatternLimits,
     ) -> Planner<'c, 's> {
-        Planner { context, needs_scores, lists, limits, term_count: 0, list_count: 0 }
+        Planner { context, needs_scores, lists, limits, known_dictionaries: BTreeMap::new(), list_count: 0 }
     }
 
     /// With `nearest`, only the documents of this list match.
@@ -186,7 +229,7 @@ impl<'c, 's> Planner<'c, 's> {
             Kind::Nothing => StepKind::Or(Vec::new()),
             // As in Redis, the weight of a word does not apply to its stems.
             Kind::Word { word, fields, stems, stem_fields, sound } => {
-                let mut step = TermsStep::default();
+                let mut step = self.new_step(None);
                 self.add_exact(&mut step, None, word, *fields, std::mem::replace(&mut weight, 1.0))?;
                 stems.iter().try_for_each(|stem| self.add_exact(&mut step, None, stem, *stem_fields, 1.0))?;
                 sound.iter().try_for_each(|sound| self.add_exact(&mut step, None, sound, *fields, 1.0))?;
@@ -194,7 +237,8 @@ impl<'c, 's> Planner<'c, 's> {
             }
             Kind::Words { pattern, fields } => self.expand(None, pattern, *fields)?,
             Kind::Tags { field, patterns } => {
-                let (mut exact, mut children) = (TermsStep { has_tags: true, ..TermsStep::default() }, Vec::new());
+                let (mut exact, mut children) =
+                    (TermsStep { has_tags: true, ..self.new_step(Some(*field)) }, Vec::new());
                 for pattern in patterns {
                     match pattern {
                         Pattern::Exact(tag) => self.add_exact(&mut exact, Some(*field), tag, FieldSet::MAX, 1.0)?,
@@ -214,14 +258,16 @@ impl<'c, 's> Planner<'c, 's> {
             Kind::Vector(list) => self.listed(*list)?,
             Kind::And { children, closeness, .. } => StepKind::And(self.plan_all(children)?, *closeness),
             Kind::Or(children) => StepKind::Or(self.plan_all(children)?),
-            Kind::Not(child) => StepKind::Not(Box::new(self.plan(child)?)),
-            Kind::Optional(child) => StepKind::Optional(Box::new(self.plan(child)?)),
+            Kind::Not(child) => StepKind::Not(Box::new(descend(|| self.plan(child))?)),
+            Kind::Optional(child) => StepKind::Optional(Box::new(descend(|| self.plan(child))?)),
         };
         Ok(Step { kind, weight })
     }
 
+    /// Plans the children of an AND or a union. Inside each of them, `a | (b | c)` becomes `a | b | c`, and an AND alike.
+    /// The root keeps its own children, because the old scorers measure the distances between them.
     fn plan_all(&mut self, nodes: &[Node]) -> Result<Vec<Step<'s>>, QueryError> {
-        nodes.iter().map(|node| self.plan(node)).collect()
+        descend(|| nodes.iter().map(|node| self.plan(node).map(Step::flattened)).collect())
     }
 
     /// Iterates over the segments with their tags of a field, or their words for `None`.
@@ -230,20 +276,18 @@ impl<'c, 's> Planner<'c, 's> {
         all.map(move |inverted| tag_field.map_or(&inverted.words, |field| &inverted.fields[field].tags)).enumerate()
     }
 
-    fn add_term(&mut self, step: &mut TermsStep<'s>, fields: FieldSet, weight: f64) -> Result<usize, QueryError> {
-        self.term_count += 1;
-        if self.term_count > TERMS_MAX {
-            return Err(QueryError::TooMany(TERMS_MAX, "matching words and tags. Make its patterns longer"));
-        }
-        step.terms.push(Term { fields, weight, document_count: 0 });
-        Ok(step.terms.len() - 1)
+    fn new_step(&mut self, tag_field: Option<usize>) -> TermsStep<'s> {
+        let all = self.dictionaries(tag_field).map(|(_, dictionary)| dictionary);
+        let dictionaries = self.known_dictionaries.entry(tag_field).or_insert_with(|| all.collect()).clone();
+        TermsStep { terms: Vec::new(), lists: Vec::new(), dictionaries, is_expansion: false, has_tags: false }
     }
 
-    fn add_list(&mut self, step: &mut TermsStep<'s>, list: List<'s>) -> Result<(), QueryError> {
+    /// Adds the postings of the last term in one segment.
+    fn add_list(&mut self, step: &mut TermsStep<'s>, segment: usize, index: usize) -> Result<(), QueryError> {
         self.list_count += 1;
-        step.lists.push(list);
+        step.lists.push(ListPlace { segment: segment as u32, term: step.terms.len() as u32 - 1, index: index as u32 });
         if self.list_count > LISTS_MAX {
-            Err(QueryError::TooMany(LISTS_MAX, "lists of documents to read"))
+            Err(QueryError::TooMany(LISTS_MAX, "matching words and tags. Make its patterns longer"))
         } else {
             Ok(())
         }
@@ -258,13 +302,10 @@ impl<'c, 's> Planner<'c, 's> {
         weight: f64,
     ) -> Result<(), QueryError> {
         self.context.meter.spend(64 * self.context.segments.len())?;
-        let term = self.add_term(step, fields, weight)?;
+        step.terms.push(Term { fields, weight, document_count: 0 });
         for (segment, dictionary) in self.dictionaries(tag_field) {
             if let Some(index) = dictionary.find(text) {
-                self.add_list(
-                    step,
-                    List { segment, term, text: dictionary.term(index), postings: dictionary.postings(index) },
-                )?;
+                self.add_list(step, segment, index)?;
             }
         }
         Ok(())
@@ -276,7 +317,7 @@ impl<'c, 's> Planner<'c, 's> {
         pattern: &Pattern,
         fields: FieldSet,
     ) -> Result<StepKind<'s>, QueryError> {
-        let (mut step, limits) = (TermsStep { is_expansion: true, ..TermsStep::default() }, self.limits);
+        let (mut step, limits) = (TermsStep { is_expansion: true, ..self.new_step(tag_field) }, self.limits);
         if pattern.is_shorter_affix(limits.affix_bytes_min) {
             return self.finish(step);
         }
@@ -288,19 +329,29 @@ impl<'c, 's> Planner<'c, 's> {
         if end.is_some() {
             self.context.snapshot.has_truncated_pattern.store(true, Ordering::Relaxed);
         }
-        let (mut numbers, prefix) = (BTreeMap::new(), pattern.prefix());
-        for (segment, dictionary) in self.dictionaries(tag_field) {
-            for index in self.candidates(dictionary, tag_field, &prefix)? {
-                let text = dictionary.term(index);
+        let (dictionaries, prefix, meter) = (step.dictionaries.clone(), pattern.prefix(), &self.context.meter);
+        let rests = dictionaries.iter().map(|dictionary| self.candidates(dictionary, tag_field, &prefix));
+        let mut rests: Vec<Range<usize>> = rests.collect::<Result<_, _>>()?;
+        let mut next_match = |segment: usize| {
+            for index in &mut rests[segment] {
+                let text = dictionaries[segment].term(index);
                 if end.is_some_and(|end| text >= end) {
                     break;
-                } else if !text.is_empty() && pattern.matches(text, &self.context.meter)? {
-                    let term =
-                        numbers.get(text).map_or_else(|| self.add_term(&mut step, fields, 1.0), |term| Ok(*term))?;
-                    numbers.insert(text, term);
-                    self.add_list(&mut step, List { segment, term, text, postings: dictionary.postings(index) })?;
+                } else if !text.is_empty() && pattern.matches(text, meter)? {
+                    return Ok(Some(Reverse((text, segment, index))));
                 }
             }
+            Ok::<_, QueryError>(None)
+        };
+        // The dictionaries are sorted, so the lists of one term leave the heap together.
+        let heads = (0..dictionaries.len()).filter_map(|segment| next_match(segment).transpose());
+        let (mut heads, mut last) = (heads.collect::<Result<BinaryHeap<_>, _>>()?, None);
+        while let Some(Reverse((text, segment, index))) = heads.pop() {
+            if last.replace(text) != Some(text) {
+                step.terms.push(Term { fields, weight: 1.0, document_count: 0 });
+            }
+            self.add_list(&mut step, segment, index)?;
+            heads.extend(next_match(segment)?);
         }
         self.finish(step)
     }
@@ -326,8 +377,7 @@ impl<'c, 's> Planner<'c, 's> {
         pattern: &Pattern,
         fields: FieldSet,
     ) -> Result<Option<&'s [u8]>, QueryError> {
-        // A query has at most `TERMS_MAX` terms. This limits the memory of `first`.
-        let count = count.min(TERMS_MAX + 1);
+        let count = count.min(LISTS_MAX);
         let (mut first, prefix) = (BTreeSet::new(), pattern.prefix());
         for (segment, dictionary) in self.dictionaries(tag_field) {
             for index in self.candidates(dictionary, tag_field, &prefix)? {
@@ -366,7 +416,9 @@ impl<'c, 's> Planner<'c, 's> {
     fn finish(&self, mut step: TermsStep<'s>) -> Result<StepKind<'s>, QueryError> {
         step.lists.sort_by_key(|list| list.segment);
         for list in step.lists.iter().filter(|_| self.needs_scores) {
-            step.terms[list.term].document_count += self.live_count(list.segment, list.postings, FieldSet::MAX)?;
+            let postings = step.dictionaries[list.segment as usize].postings(list.index as usize);
+            step.terms[list.term as usize].document_count +=
+                self.live_count(list.segment as usize, postings, FieldSet::MAX)?;
         }
         Ok(StepKind::Terms(step))
     }

@@ -5,6 +5,7 @@ use super::documents::Documents;
 use super::plan::{Step, StepKind, TermsStep};
 use super::select::Selector;
 use crate::error::QueryError;
+use crate::stack::descend;
 
 /// How fast further occurrences of a term lose their effect. Redis has this constant as a 32-bit float.
 const K1: f64 = 1.2_f32 as f64;
@@ -79,7 +80,9 @@ impl Formula {
                 return self.for_each_term(selector, terms, documents, |index, score| scores[index] += factor * score);
             }
             StepKind::And(children, _) => {
-                return children.iter().try_for_each(|child| self.add(selector, child, factor, documents, scores));
+                return children
+                    .iter()
+                    .try_for_each(|child| descend(|| self.add(selector, child, factor, documents, scores)));
             }
             StepKind::Or(children) => children,
             StepKind::Optional(child) => std::slice::from_ref(&**child),
@@ -108,7 +111,7 @@ impl Formula {
             }
             let matches = selector.select_of(child, documents)?;
             let (mut added, mut index) = (vec![0.0; matches.len()], 0);
-            self.add(selector, child, factor, &Documents::new(&matches), &mut added)?;
+            descend(|| self.add(selector, child, factor, &Documents::new(&matches), &mut added))?;
             for (document, added) in matches.iter().zip(added) {
                 index += documents[index..].partition_point(|earlier| earlier < document);
                 match best.get_mut(index) {
@@ -133,7 +136,7 @@ impl Formula {
         let (inverted, mut found) = (selector.segment().inverted, Vec::new());
         for list in step.lists(selector.index) {
             selector.context.meter.spend(list.postings.len())?;
-            let (term, is_in_fields) = (&step.terms[list.term], selector.field_test(step, list));
+            let (term, is_in_fields) = (&step.terms[list.term], selector.field_test(step, &list));
             let factor = term.weight * self.rarity(term.document_count);
             // The lengths are far apart in memory. A separate loop lets the processor load many in parallel.
             found.clear();

@@ -13,6 +13,10 @@ use crate::definition::FieldSet;
 use crate::error::QueryError;
 use crate::query::Closeness;
 use crate::segment::Numbers;
+use crate::stack::descend;
+
+/// An estimate ignores deeper operators. Otherwise each level of a deep query would read all levels below it.
+const ESTIMATED_LEVELS: usize = 6;
 
 #[derive(Clone, Copy)]
 pub struct Selector<'c, 's> {
@@ -46,9 +50,11 @@ impl<'c, 's> Selector<'c, 's> {
     fn ranks(self, kind: &StepKind<'_>) -> Option<(&'s Numbers, Range<usize>)> {
         let (field, low, high) = match *kind {
             StepKind::Range { field, low, high } => (field, low, high),
-            StepKind::Circle { field, circle } => {
-                (field, Bound::Included(*circle.band().start()), Bound::Included(*circle.band().end()))
-            }
+            StepKind::Circle { field, circle } => (
+                field,
+                Bound::Included((*circle.band().start()).into()),
+                Bound::Included((*circle.band().end()).into()),
+            ),
             _ => return None,
         };
         Some((self.numbers(field), self.numbers(field).ranks_between(low, high)))
@@ -56,15 +62,21 @@ impl<'c, 's> Selector<'c, 's> {
 
     /// Returns an upper bound for the number of matches.
     pub fn estimate(self, step: &Step<'_>) -> usize {
+        self.estimate_within(step, ESTIMATED_LEVELS)
+    }
+
+    fn estimate_within(self, step: &Step<'_>, levels: usize) -> usize {
+        let of_child = |child| self.estimate_within(child, levels - 1);
         let count = match &step.kind {
-            StepKind::Terms(terms) => terms.lists(self.index).iter().map(|list| list.postings.len()).sum(),
+            StepKind::Terms(terms) => terms.lists(self.index).map(|list| list.postings.len()).sum(),
             StepKind::Range { .. } | StepKind::Circle { .. } => {
                 self.ranks(&step.kind).map_or(0, |(numbers, ranks)| numbers.documents(ranks).len())
             }
             StepKind::Missing { field } => self.segment().inverted.fields[*field].missing().len(),
             StepKind::Listed(segments) => segments[self.index].len(),
-            StepKind::And(children, _) => children.iter().map(|child| self.estimate(child)).min().unwrap_or(0),
-            StepKind::Or(children) => children.iter().map(|child| self.estimate(child)).sum(),
+            StepKind::And(..) | StepKind::Or(_) if levels == 0 => usize::MAX,
+            StepKind::And(children, _) => children.iter().map(of_child).min().unwrap_or(0),
+            StepKind::Or(children) => children.iter().map(of_child).sum(),
             StepKind::All | StepKind::Shape { .. } | StepKind::Not(_) | StepKind::Optional(_) => usize::MAX,
         };
         count.min(self.size())
@@ -72,6 +84,10 @@ impl<'c, 's> Selector<'c, 's> {
 
     /// Returns the matches among `within`. `None` stands for all documents, including removed ones.
     pub fn select(self, step: &Step<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
+        descend(|| self.select_here(step, within))
+    }
+
+    fn select_here(self, step: &Step<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
         let is_listed = matches!(step.kind, StepKind::Listed(_));
         self.context.meter.spend(if is_listed {
             self.estimate(step)
@@ -122,7 +138,7 @@ impl<'c, 's> Selector<'c, 's> {
 
     fn select_terms(self, step: &TermsStep<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
         let lists = step.lists(self.index);
-        let posting_count: usize = lists.iter().map(|list| list.postings.len()).sum();
+        let posting_count: usize = lists.clone().map(|list| list.postings.len()).sum();
         let candidates = match within {
             Some(Set::Sparse(documents))
                 if documents.len() * POSTINGS_PER_LOOKUP < posting_count + self.size() / 64 =>
@@ -131,7 +147,8 @@ impl<'c, 's> Selector<'c, 's> {
             }
             _ => None,
         };
-        let count_max = lists.iter().map(|list| list.postings.len().min(candidates.map_or(usize::MAX, Vec::len))).sum();
+        let count_max =
+            lists.clone().map(|list| list.postings.len().min(candidates.map_or(usize::MAX, Vec::len))).sum();
         let mut found = SetBuilder::new(count_max, self.size());
         self.add_terms(step, candidates.map(Vec::as_slice), &mut found)?;
         Ok(found.finish().intersect(within.filter(|_| candidates.is_none())))
@@ -146,7 +163,7 @@ impl<'c, 's> Selector<'c, 's> {
     ) -> Result<(), QueryError> {
         for list in step.lists(self.index) {
             self.context.meter.spend(list.postings.len())?;
-            let is_in_fields = self.field_test(step, list);
+            let is_in_fields = self.field_test(step, &list);
             match candidates {
                 Some(documents) => list.postings.for_each_of(documents, |index, posting| {
                     if is_in_fields(posting.field_set()) {
@@ -170,7 +187,8 @@ impl<'c, 's> Selector<'c, 's> {
     fn select_numbers(self, kind: &StepKind<'_>, test: Option<impl Fn(f64) -> bool>, within: Option<&Set>) -> Set {
         let (numbers, ranks) = self.ranks(kind).expect("the step has ranks");
         let count = numbers.documents(ranks.clone()).len();
-        let passes = |rank: usize| test.as_ref().is_none_or(|test| numbers.value(rank).is_some_and(test));
+        let passes =
+            |rank: usize| test.as_ref().is_none_or(|test| numbers.value(rank).is_some_and(|code| test(code.to_f64())));
         if let Some(within) = within.filter(|within| !numbers.has_arrays() && within.count() < count) {
             let mut found = within.clone();
             found.retain(|document| {

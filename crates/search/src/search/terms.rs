@@ -7,6 +7,7 @@ use crate::error::{Excerpt, QueryError};
 use crate::index::Snapshot;
 use crate::query::Query;
 use crate::segment::PostingRef;
+use crate::stack::descend;
 use crate::text::shown_term;
 
 /// Limit for the terms of all matches in one segment.
@@ -26,17 +27,19 @@ pub fn for_each_posting<'s>(
         StepKind::Terms(terms) => {
             for list in terms.lists(selector.index) {
                 selector.context.meter.spend(list.postings.len())?;
-                let is_in_fields = selector.field_test(terms, list);
+                let is_in_fields = selector.field_test(terms, &list);
                 list.postings.for_each_of(documents, |_, posting| {
                     if is_in_fields(posting.field_set()) {
-                        visit(posting, &terms.terms[list.term], list.text);
+                        visit(posting, &terms.terms[list.term], list.text());
                     }
                 });
             }
             return Ok(());
         }
         StepKind::And(children, _) => {
-            return children.iter().try_for_each(|child| for_each_posting(selector, child, documents, visit));
+            return children
+                .iter()
+                .try_for_each(|child| descend(|| for_each_posting(selector, child, documents, visit)));
         }
         StepKind::Or(children) => children,
         StepKind::Optional(child) => std::slice::from_ref(&**child),
@@ -48,9 +51,9 @@ pub fn for_each_posting<'s>(
         | StepKind::Listed(_)
         | StepKind::Not(_) => return Ok(()),
     };
-    children
-        .iter()
-        .try_for_each(|child| for_each_posting(selector, child, &selector.select_of(child, documents)?, visit))
+    children.iter().try_for_each(|child| {
+        descend(|| for_each_posting(selector, child, &selector.select_of(child, documents)?, visit))
+    })
 }
 
 /// Returns pairs of a document and a term that it has, sorted by the document.

@@ -30,8 +30,9 @@ const WIDE_DIVISOR: usize = 16;
 /// The vectors of a field stay locked for this many lookups.
 const LOOKUPS_PER_LOCK: usize = 64;
 
-/// The id, the slot and the distance of some documents.
-type Distances = Vec<(u64, u16, f64)>;
+/// The id, the slot and the distance of a document.
+type Distance = (u64, u16, f64);
+type Distances = Vec<Distance>;
 
 /// The value of a hash field, or a whole JSON document.
 #[derive(Clone, Copy)]
@@ -66,29 +67,29 @@ enum Method {
 }
 
 /// The nearest documents so far.
-struct Best {
+struct Best<'s> {
     count: usize,
-    /// The slot and the distance of each document, by its order and its id.
-    found: BTreeMap<((bool, i64), u64), (u16, f64)>,
+    /// The id, the slot and the distance of each document, by its order and its key.
+    found: BTreeMap<((bool, i64), &'s [u8]), Distance>,
     compared: BTreeSet<u64>,
 }
 
-impl Best {
-    fn new(count: usize) -> Best {
+impl<'s> Best<'s> {
+    fn new(count: usize) -> Best<'s> {
         Best { count, found: BTreeMap::new(), compared: BTreeSet::new() }
     }
 
     fn into_values(self) -> Distances {
-        self.found.into_iter().map(|((_, id), (slot, distance))| (id, slot, distance)).collect()
+        self.found.into_values().collect()
     }
 
     /// Returns the distance of the last result, if there are enough.
     fn last(&self) -> Option<f64> {
-        self.found.values().next_back().filter(|_| self.found.len() == self.count).map(|(_, distance)| *distance)
+        self.found.values().next_back().filter(|_| self.found.len() == self.count).map(|(.., distance)| *distance)
     }
 
-    fn add(&mut self, candidate: Candidate, distance: f64) {
-        self.found.insert((sort_key(distance), candidate.document), (candidate.slot, distance));
+    fn add(&mut self, candidate: Candidate, key: &'s [u8], distance: f64) {
+        self.found.insert((sort_key(distance), key), (candidate.document, candidate.slot, distance));
         if self.found.len() > self.count {
             self.found.pop_last();
         }
@@ -155,7 +156,7 @@ impl Snapshot {
             let hits = self.search(query, &SearchOptions { order, count: window, scorer, ..*options })?.hits;
             let value = |hit: &Hit<'_>| match hit.sort_value {
                 _ if order == Order::Score => hit.score,
-                SortValue::Number(distance) => distance,
+                SortValue::Number(distance) => distance.to_f64(),
                 SortValue::Text(_) | SortValue::Missing => f64::NAN,
             };
             let mut values: Vec<_> = hits.iter().map(|hit| (hit.id, hit.slot, value(hit))).collect();
@@ -166,7 +167,7 @@ impl Snapshot {
     }
 }
 
-impl Finder<'_, '_> {
+impl<'s> Finder<'_, 's> {
     fn accepts(&self, id: u64, slot: u16) -> bool {
         self.locate_accepted(id, slot).is_some()
     }
@@ -281,7 +282,7 @@ impl Finder<'_, '_> {
     }
 
     /// Reads the original vectors of the candidates, until no further one can be a result.
-    fn compare<E>(&self, candidates: Vec<Candidate>, best: &mut Best, read: VectorReader<'_, E>) -> Result<(), E> {
+    fn compare<E>(&self, candidates: Vec<Candidate>, best: &mut Best<'s>, read: VectorReader<'_, E>) -> Result<(), E> {
         let is_valid = self.clause.probe.is_valid();
         for candidate in candidates {
             if best.last().is_some_and(|last| f64::from(candidate.low) > last || (!is_valid && !last.is_finite())) {
@@ -289,7 +290,8 @@ impl Finder<'_, '_> {
             } else if best.compared.insert(candidate.document)
                 && let Some(distance) = self.distance(candidate, read)?
             {
-                best.add(candidate, distance);
+                let key = self.snapshot.key_of(candidate.document, candidate.slot);
+                best.add(candidate, key.expect("the view belongs to the snapshot"), distance);
             }
         }
         Ok(())

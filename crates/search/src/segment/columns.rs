@@ -5,18 +5,30 @@
 use std::ops::{Bound, Range};
 
 use super::packed::{Integers, Strings, StringsBuilder, partition_point};
+use crate::number::Number;
 
 /// A value of a document.
 #[derive(Clone, Copy)]
 pub struct NumberEntry {
-    pub value: f64,
+    /// The [`Number::parts`]. As separate fields, they need less memory.
+    pub float: f64,
+    pub rest: i16,
     pub document: u32,
     pub is_first: bool,
 }
 
+impl NumberEntry {
+    #[inline(always)]
+    fn value(&self) -> Number {
+        Number::of_parts(self.float, self.rest)
+    }
+}
+
 #[derive(Default)]
 pub struct Numbers {
+    /// The [`Number::parts`] of each value. `rests` is empty if all are 0.
     values: Box<[f64]>,
+    rests: Box<[i16]>,
     /// For each value, the end of its documents in `documents`.
     ends: Integers,
     /// Document numbers, sorted by their value, and then by the document number.
@@ -32,11 +44,13 @@ impl Numbers {
         if entries.is_empty() {
             return Numbers::default();
         }
-        entries.sort_by(|one, other| one.value.partial_cmp(&other.value).expect("no value is NaN"));
-        entries.dedup_by(|later, earlier| (later.value, later.document) == (earlier.value, earlier.document));
+        entries.sort_by(|one, other| one.value().partial_cmp(&other.value()).expect("no value is NaN"));
+        entries.dedup_by(|later, earlier| (later.value(), later.document) == (earlier.value(), earlier.document));
         let (mut values, mut ends, mut ranks) = (Vec::new(), Vec::new(), vec![0_u32; document_count]);
-        for equal in entries.chunk_by(|one, other| one.value == other.value) {
-            values.push(equal[0].value);
+        let (has_rests, mut rests) = (entries.iter().any(|entry| entry.rest != 0), Vec::new());
+        for equal in entries.chunk_by(|one, other| one.value() == other.value()) {
+            values.push(equal[0].float);
+            rests.extend(has_rests.then_some(equal[0].rest));
             ends.push(ends.last().unwrap_or(&0) + equal.len() as u64);
             equal
                 .iter()
@@ -45,6 +59,7 @@ impl Numbers {
         }
         Numbers {
             values: values.into(),
+            rests: rests.into(),
             ends: Integers::new(&ends),
             documents: Integers::new(&entries.iter().map(|entry| entry.document).collect::<Vec<_>>()),
             ranks: Integers::new(&ranks),
@@ -63,8 +78,13 @@ impl Numbers {
     }
 
     #[inline]
-    pub fn value(&self, rank: usize) -> Option<f64> {
-        Some(self.values[rank.checked_sub(1)?])
+    pub fn value(&self, rank: usize) -> Option<Number> {
+        Some(self.at(rank.checked_sub(1)?))
+    }
+
+    #[inline(always)]
+    fn at(&self, index: usize) -> Number {
+        Number::of_parts(self.values[index], self.rests.get(index).copied().unwrap_or(0))
     }
 
     pub fn all_ranks(&self) -> Range<usize> {
@@ -72,15 +92,15 @@ impl Numbers {
     }
 
     /// Returns the ranks of the values between the bounds.
-    pub fn ranks_between(&self, low: Bound<f64>, high: Bound<f64>) -> Range<usize> {
-        let start = self.values.partition_point(|value| match low {
-            Bound::Included(low) => *value < low,
-            Bound::Excluded(low) => *value <= low,
+    pub fn ranks_between(&self, low: Bound<Number>, high: Bound<Number>) -> Range<usize> {
+        let start = partition_point(0..self.values.len(), |index| match low {
+            Bound::Included(low) => self.at(index) < low,
+            Bound::Excluded(low) => self.at(index) <= low,
             Bound::Unbounded => false,
         });
         let end = partition_point(start..self.values.len(), |index| match high {
-            Bound::Included(high) => self.values[index] <= high,
-            Bound::Excluded(high) => self.values[index] < high,
+            Bound::Included(high) => self.at(index) <= high,
+            Bound::Excluded(high) => self.at(index) < high,
             Bound::Unbounded => true,
         });
         start + 1..end + 1
@@ -96,8 +116,10 @@ impl Numbers {
     /// Iterates over all values, in their order.
     pub fn entries(&self) -> impl Iterator<Item = NumberEntry> {
         self.all_ranks().flat_map(move |rank| {
+            let (float, rest) = self.at(rank - 1).parts();
             let entry = move |document| NumberEntry {
-                value: self.values[rank - 1],
+                float,
+                rest,
                 document,
                 is_first: !self.has_arrays || self.rank(document) == rank,
             };
@@ -107,6 +129,7 @@ impl Numbers {
 
     pub fn memory_bytes(&self) -> usize {
         size_of_val(&*self.values)
+            + size_of_val(&*self.rests)
             + self.ends.memory_bytes()
             + self.documents.memory_bytes()
             + self.ranks.memory_bytes()

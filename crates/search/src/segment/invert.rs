@@ -1,15 +1,15 @@
 //! Builds the terms and columns of a segment from the raw values of its documents.
 
 use super::columns::{NumberEntry, Numbers, Texts};
-use super::packed::{Integers, StringsBuilder};
+use super::packed::{Integers, Strings, StringsBuilder};
 use super::postings::Posting;
 use super::terms::{Interner, TermsWriter};
 use super::words::WordsBuilder;
-use super::{FieldData, Inverted};
+use super::{FieldData, Inverted, key_order};
 use crate::budget::Reserve;
 use crate::definition::{Definition, Field, FieldKind, Sorting};
 use crate::row::{self, RowReader};
-use crate::text::{self, TextSettings};
+use crate::text::{self, Language, TextSettings};
 
 /// The memory that an inversion needs for each tag, and for each other value.
 const TAG_BYTES: usize = 80;
@@ -18,6 +18,8 @@ const VALUE_BYTES: usize = 64;
 const COPIES_MAX: usize = 4;
 /// The same for a word, with its stem and its sound.
 const WORD_COPIES_MAX: usize = 8;
+/// With their parts, Chinese texts have this many times more terms for each byte.
+const CHINESE_FACTOR: usize = 5;
 /// The words of a shorter text are not measured.
 const LONG_TEXT_BYTES: usize = 16 << 10;
 
@@ -35,9 +37,10 @@ pub struct Lacks(pub usize);
 
 /// Returns the memory for all but the words, and the size of the texts that have words.
 fn estimate(definition: &Definition, rows: &StringsBuilder) -> (usize, usize) {
-    let (mut bytes, mut text_bytes, mut longest_word) = (0, 0, 0);
+    let (mut bytes, mut text_bytes, mut longest_word) = (key_order::DOCUMENT_BYTES * rows.len(), 0, 0);
     for document in 0..rows.len() {
-        let (_, mut reader) = RowReader::new(rows.get(document));
+        let (language, mut reader) = RowReader::new(rows.get(document));
+        let text_factor = if language == Language::CHINESE { CHINESE_FACTOR } else { 1 };
         for field in &definition.fields {
             for value in reader.take_field().into_iter().flatten() {
                 let is_copied = field.sorting != Sorting::None || !matches!(field.kind, FieldKind::Text(_));
@@ -45,7 +48,7 @@ fn estimate(definition: &Definition, rows: &StringsBuilder) -> (usize, usize) {
                 match &field.kind {
                     FieldKind::Tag(options) => bytes += TAG_BYTES * text::split_tags(value, options.separator).count(),
                     FieldKind::Text(_) if field.is_indexed => {
-                        text_bytes += value.len() + 1;
+                        text_bytes += text_factor * value.len() + 1;
                         if value.len() > LONG_TEXT_BYTES {
                             longest_word = longest_word.max(text::longest_word_bytes(value));
                         }
@@ -60,10 +63,11 @@ fn estimate(definition: &Definition, rows: &StringsBuilder) -> (usize, usize) {
     (bytes + WORD_COPIES_MAX * longest_word, text_bytes)
 }
 
-pub fn invert(plan: Plan<'_>, rows: &StringsBuilder, reserve: Reserve<'_>) -> Result<Inverted, Lacks> {
+pub fn invert(plan: Plan<'_>, rows: &StringsBuilder, keys: &Strings, reserve: Reserve<'_>) -> Result<Inverted, Lacks> {
     let Plan { definition, seed, .. } = plan;
     let (other_bytes, text_bytes) = estimate(definition, rows);
     let mut words = WordsBuilder::new(plan, text_bytes, other_bytes, reserve)?;
+    let key_order = key_order::sort(keys);
     let mut fields: Vec<_> = definition.fields.iter().map(|field| FieldBuilder::new(field, seed)).collect();
     let mut payloads = TextsBuilder::default();
     for document in 0..rows.len() as u32 {
@@ -87,7 +91,16 @@ pub fn invert(plan: Plan<'_>, rows: &StringsBuilder, reserve: Reserve<'_>) -> Re
     let (total_length, lengths) = (words.lengths.iter().sum(), Integers::new(&words.lengths));
     let (words, field_sets, top_frequencies) = words.finish()?;
     let fields = fields.into_iter().map(|builder| builder.finish(rows.len())).collect();
-    Ok(Inverted { words, field_sets, lengths, total_length, top_frequencies, fields, payloads: payloads.finish() })
+    Ok(Inverted {
+        words,
+        field_sets,
+        lengths,
+        total_length,
+        top_frequencies,
+        key_order,
+        fields,
+        payloads: payloads.finish(),
+    })
 }
 
 /// Collects at most one text for each document.
@@ -135,7 +148,10 @@ impl<'a> FieldBuilder<'a> {
     fn add<'v>(&mut self, document: u32, values: impl Iterator<Item = &'v [u8]> + Clone) {
         match &self.field.kind {
             FieldKind::Numeric | FieldKind::Geo => {
-                let entry = |(index, value)| NumberEntry { value: row::number(value), document, is_first: index == 0 };
+                let entry = |(index, value)| {
+                    let (float, rest) = row::number_parts(value);
+                    NumberEntry { float, rest, document, is_first: index == 0 }
+                };
                 return self.numbers.extend(values.enumerate().map(entry));
             }
             FieldKind::Shape(_) => return self.texts.push(values.clone().next()),
@@ -143,7 +159,7 @@ impl<'a> FieldBuilder<'a> {
             FieldKind::Tag(options) if self.field.is_indexed => {
                 for tag in values.clone().flat_map(|value| text::split_tags(value, options.separator)) {
                     if !tag.is_empty() || self.field.indexes_empty {
-                        let tag = if options.is_case_sensitive { tag } else { text::lower_case(tag, &mut self.buffer) };
+                        let tag = text::tag_form(tag, options.is_case_sensitive, &mut self.buffer);
                         self.tag_uses.push((self.tags.number(tag), document));
                     }
                 }

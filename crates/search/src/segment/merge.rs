@@ -1,10 +1,12 @@
 //! Joins segments, and leaves out their removed documents.
 
+use std::sync::OnceLock;
+
 use super::columns::{NumberEntry, Numbers, Texts};
 use super::packed::Integers;
 use super::postings::Posting;
 use super::terms::Terms;
-use super::{DocumentsBuilder, FieldData, FieldSets, Inverted, Segment};
+use super::{DocumentsBuilder, FieldData, FieldSets, Inverted, Segment, key_order};
 use crate::bitmap::Bitmap;
 
 const REMOVED: u32 = u32::MAX;
@@ -60,6 +62,8 @@ impl Segment {
             }
             sources.push(Source { inverted, new_documents });
         }
+        let segment = Segment::new(documents, OnceLock::new());
+        let key_order = key_order::sort(&segment.keys);
         let mut field_sets = FieldSets::default();
         // Only the sets of the remaining postings get a number.
         let mut set_numbers: Vec<_> =
@@ -73,6 +77,7 @@ impl Segment {
         });
         let inverted = Inverted {
             words,
+            key_order,
             field_sets: field_sets.sets.into(),
             total_length: lengths.iter().sum(),
             fields: (0..sources[0].inverted.fields.len())
@@ -82,7 +87,7 @@ impl Segment {
             lengths: Integers::new(&lengths),
             top_frequencies: Integers::new(&top_frequencies),
         };
-        Segment::new(documents, inverted.into())
+        Segment { inverted: inverted.into(), ..segment }
     }
 }
 

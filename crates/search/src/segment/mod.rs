@@ -5,6 +5,7 @@
 
 mod columns;
 mod invert;
+mod key_order;
 mod merge;
 mod packed;
 mod postings;
@@ -137,6 +138,8 @@ pub struct Inverted {
     pub total_length: u64,
     /// For each document, the highest frequency of a term.
     top_frequencies: Integers,
+    /// The documents in the order of their keys.
+    key_order: Integers,
     /// In the order of the definition.
     pub fields: Box<[FieldData]>,
     pub payloads: Texts,
@@ -146,6 +149,12 @@ impl Inverted {
     #[inline]
     pub fn length(&self, document: u32) -> u64 {
         self.lengths.get(document as usize)
+    }
+
+    /// Returns the document at this place in the order of the keys.
+    #[inline]
+    pub fn by_key(&self, place: usize) -> u32 {
+        self.key_order.get(place) as u32
     }
 
     pub fn length_min(&self) -> u64 {
@@ -261,7 +270,7 @@ impl Segment {
                 let earlier_bytes = self.lacking_bytes();
                 let mut reserve = |bytes: usize| reserve(bytes.max(earlier_bytes));
                 let plan = invert::Plan { definition, settings, seed, share_bytes: budget.share_bytes() };
-                match invert::invert(plan, &rows, &mut reserve) {
+                match invert::invert(plan, &rows, &self.keys, &mut reserve) {
                     Ok(inverted) => {
                         self.inverted.get_or_init(|| inverted);
                         self.lacking_bytes.store(0, Ordering::Relaxed);
@@ -304,6 +313,7 @@ impl Segment {
             let of_words = inverted.words.memory_bytes() + size_of_val(&*inverted.field_sets);
             of_words
                 + inverted.lengths.memory_bytes()
+                + inverted.key_order.memory_bytes()
                 + inverted.payloads.memory_bytes()
                 + inverted.top_frequencies.memory_bytes()
                 + inverted.fields.iter().map(of_field).sum::<usize>()

@@ -84,6 +84,7 @@ impl Segment {
         sizes.document_bytes += inverted.lengths.memory_bytes()
             + inverted.top_frequencies.memory_bytes()
             + inverted.payloads.memory_bytes();
+        sizes.key_bytes += inverted.key_order.memory_bytes();
         for field in &inverted.fields {
             sizes.records += field.tags.counts().postings + field.numbers.documents(field.numbers.all_ranks()).len();
             sizes.tag_bytes += field.tags.memory_bytes();

@@ -16,7 +16,7 @@ const TERMS_PER_HEAD: usize = 8;
 
 /// Returns the first bytes of a term as a number. A term with a lower number sorts first.
 #[inline]
-fn head(term: &[u8]) -> u64 {
+pub(super) fn head(term: &[u8]) -> u64 {
     term.iter().chain(&[0; 8]).take(8).fold(0, |head, byte| head << 8 | u64::from(*byte))
 }
 

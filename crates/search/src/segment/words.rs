@@ -10,7 +10,7 @@ use super::postings::Posting;
 use super::terms::{Interner, Terms, TermsWriter};
 use crate::budget::Reserve;
 use crate::definition::{Definition, FieldSet, TextOptions};
-use crate::text::{self, Language, Stemmer, TextSettings};
+use crate::text::{self, Language, Role, Stemmer, StopWords, TextSettings};
 
 /// The memory for an occurrence of a new word, until its run is packed.
 const OCCURRENCE_BYTES: usize = 128;
@@ -27,6 +27,7 @@ const TERMS_DIVISOR: usize = 8;
 struct Occurrence {
     term: u32,
     document: u32,
+    /// 0 for a symbol, which has no position.
     position: u32,
     frequency: u16,
     /// The bit of the field in a [`FieldSet`].
@@ -43,6 +44,7 @@ struct WordFacts {
 
 pub struct WordsBuilder<'a> {
     definition: &'a Definition,
+    stop_words: StopWords<'a>,
     settings: TextSettings,
     terms: Interner,
     facts: Vec<WordFacts>,
@@ -79,6 +81,7 @@ impl<'a> WordsBuilder<'a> {
         }
         Ok(WordsBuilder {
             definition,
+            stop_words: StopWords::of(definition),
             settings,
             terms: Interner::new(seed),
             facts: Vec::new(),
@@ -119,9 +122,11 @@ impl<'a> WordsBuilder<'a> {
                 self.position = self.position.saturating_add(self.settings.array_position_gap.saturating_sub(1));
             }
             if value.is_empty() && indexes_empty {
-                self.add_word(b"", options);
+                self.add_word(b"", Role::Word, options);
             }
-            text::for_each_word(value, self.stemmer.language(), &mut buffer, |word| self.add_word(word, options));
+            text::for_each_token(value, self.stemmer.language(), &mut buffer, |it| {
+                self.add_word(it.term, it.role, options)
+            });
         }
         self.buffer = buffer;
         self.check_memory()
@@ -135,13 +140,13 @@ impl<'a> WordsBuilder<'a> {
     fn intern(&mut self, term: &[u8]) -> u32 {
         let number = self.terms.number(term);
         if number as usize == self.facts.len() {
-            self.facts.push(WordFacts { is_stop_word: self.definition.is_stop_word(term), stem: None });
+            self.facts.push(WordFacts { is_stop_word: self.stop_words.contains(term), stem: None });
         }
         number
     }
 
     #[inline]
-    fn add_word(&mut self, word: &[u8], options: &TextOptions) {
+    fn add_word(&mut self, word: &[u8], role: Role, options: &TextOptions) {
         if self.occurrences.len() * OCCURRENCE_BYTES >= self.run_bytes_max
             || self.terms.term_bytes() * TERMS_DIVISOR >= self.run_bytes_max
         {
@@ -154,10 +159,16 @@ impl<'a> WordsBuilder<'a> {
         if self.facts[term as usize].is_stop_word {
             return;
         }
-        self.position = self.position.saturating_add(1);
+        self.position = self.position.saturating_add((role == Role::Word).into());
         let (document, position, bit) = (self.lengths.len() as u32 - 1, self.position, options.bit);
         let occurrence = Occurrence { term, document, position, frequency: options.word_frequency(), bit };
+        if role == Role::Part {
+            return self.occurrences.push(occurrence);
+        }
         self.lengths[document as usize] += u64::from(occurrence.frequency);
+        if role == Role::Symbol {
+            return self.occurrences.push(Occurrence { position: 0, ..occurrence });
+        }
         self.occurrences.push(occurrence);
         if let Some(term) = options.stems.then(|| self.stem(term, word)).flatten() {
             self.occurrences.push(Occurrence { term, frequency: options.stem_frequency(), ..occurrence });
@@ -243,7 +254,9 @@ impl<'a> WordsBuilder<'a> {
                 ends.clear();
                 for of_document in all.chunk_by(same_document) {
                     let mut previous = 0;
-                    for Occurrence { position, .. } in of_document.iter().filter(|_| self.definition.has_positions) {
+                    for Occurrence { position, .. } in
+                        of_document.iter().filter(|it| self.definition.has_positions && it.position > 0)
+                    {
                         write_varint(&mut positions, position - std::mem::replace(&mut previous, *position));
                     }
                     ends.push(positions.len());

@@ -1,7 +1,7 @@
 //! Some suggestions in one buffer, in the order of their keys.
 //!
 //! ```text
-//! entry  the score, in 4 bytes; the text; its lower case, which is empty if it equals the text; the payload
+//! entry  the score, in 4 bytes; the text; its folded form, which is empty if it equals the text; the payload
 //! ```
 //! Each of the three strings begins with its length, as a varint.
 
@@ -13,24 +13,24 @@ use crate::segment::{take_varint, write_varint};
 /// A larger chunk is split, unless it has only one entry.
 const BYTES_MAX: usize = 2048;
 
-/// The text in lower case, and the text itself.
+/// The folded text, and the text itself.
 pub type Key<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
-    pub lower_case: &'a [u8],
+    pub folded: &'a [u8],
     pub suggestion: Suggestion<'a>,
 }
 
 impl<'a> Entry<'a> {
     pub fn key(&self) -> Key<'a> {
-        (self.lower_case, self.suggestion.text)
+        (self.folded, self.suggestion.text)
     }
 
     fn encode(self) -> Vec<u8> {
         let Suggestion { text, score, payload } = self.suggestion;
         let mut bytes = score.to_le_bytes().to_vec();
-        for string in [text, if self.lower_case == text { b"" } else { self.lower_case }, payload] {
+        for string in [text, if self.folded == text { b"" } else { self.folded }, payload] {
             write_varint(&mut bytes, string.len().try_into().expect("an argument is shorter than 4 GB"));
             bytes.extend_from_slice(string);
         }
@@ -70,9 +70,9 @@ impl Chunk {
                 let length = take_varint(&mut rest) as usize;
                 rest.split_off(..length)
             };
-            let (text, lower_case, payload) = (take_string()?, take_string()?, take_string()?);
-            let lower_case = if lower_case.is_empty() { text } else { lower_case };
-            let entry = Entry { lower_case, suggestion: Suggestion { text, score, payload } };
+            let (text, folded, payload) = (take_string()?, take_string()?, take_string()?);
+            let folded = if folded.is_empty() { text } else { folded };
+            let entry = Entry { folded, suggestion: Suggestion { text, score, payload } };
             Some((start..self.bytes.len() - rest.len(), entry))
         })
     }
@@ -107,7 +107,7 @@ impl Chunk {
         let chunk = Chunk { bytes, ..Chunk::default() };
         let (highest_score, shortest_length) =
             chunk.entries().fold((0.0, usize::MAX), |(score, length), (_, entry)| {
-                (entry.suggestion.score.max(score), length_of(entry.lower_case).min(length))
+                (entry.suggestion.score.max(score), length_of(entry.folded).min(length))
             });
         Chunk { highest_score, shortest_length, ..chunk }
     }

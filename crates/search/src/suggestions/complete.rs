@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::chunk::Entry;
-use super::{Suggestion, Suggestions, is_continuation, length_of};
+use super::{Suggestion, Suggestions, is_continuation, key_of, length_of};
 use crate::error::QueryError;
 use crate::meter::Meter;
 use crate::search::Best;
-use crate::text::to_lower_case;
 
 /// The score of a text that equals the prefix.
 const EXACT_SCORE: f32 = i32::MAX as f32;
@@ -29,30 +28,30 @@ fn first_character(text: &[u8]) -> Option<usize> {
 }
 
 impl Suggestions {
-    /// Returns the best suggestions first, each with its score for this prefix. Upper and lower case do not matter.
+    /// Returns the best suggestions first, each with its score for this prefix. Compares the folded texts.
     pub fn complete(
         &self,
         Completion { prefix, is_fuzzy, count }: Completion<'_>,
         must_stop: &dyn Fn() -> bool,
     ) -> Result<Vec<Suggestion<'_>>, QueryError> {
-        let (meter, typed) = (Meter::new(must_stop), &to_lower_case(prefix)[..]);
+        let (meter, typed) = (Meter::new(must_stop), &key_of(prefix)[..]);
         // As in Redis, the length of the prefix is in bytes, but the length of a text is in characters.
         let typed_length = typed.len();
         let by_length = |score: f32, extra: usize| (f64::from(score) / (1.0 + extra as f64).sqrt()) as f32;
-        let score_of = |Entry { lower_case, suggestion }: Entry<'_>| {
-            let score = match lower_case.strip_prefix(typed) {
+        let score_of = |Entry { folded, suggestion }: Entry<'_>| {
+            let score = match folded.strip_prefix(typed) {
                 Some([]) => EXACT_SCORE,
                 Some(_) => suggestion.score,
                 None => (f64::from(suggestion.score) * (-2_f64).exp()) as f32,
             };
-            by_length(score, length_of(lower_case).abs_diff(typed_length))
+            by_length(score, length_of(folded).abs_diff(typed_length))
         };
         let mut best = Best::new(count, |one: &Suggestion<'_>, other: &Suggestion<'_>| {
             other.score.total_cmp(&one.score).then(one.text.cmp(other.text))
         });
         for start in if is_fuzzy { self.starts_near(typed, &meter)? } else { vec![typed.to_vec()] } {
-            let first = self.last_chunk(|first| first.lower_case < &start[..]);
-            let last = self.last_chunk(|first| first.lower_case < &start[..] || first.lower_case.starts_with(&start));
+            let first = self.last_chunk(|first| first.folded < &start[..]);
+            let last = self.last_chunk(|first| first.folded < &start[..] || first.folded.starts_with(&start));
             meter.spend(CHUNK_WORK + 4 * (last - first))?;
             for chunk in self.chunks.iter().take(last + 1).skip(first) {
                 // If all texts of a chunk are longer than the prefix, none has the exact score.
@@ -62,7 +61,7 @@ impl Suggestions {
                     continue;
                 }
                 meter.spend(CHUNK_WORK)?;
-                for (_, entry) in chunk.entries().filter(|(_, entry)| entry.lower_case.starts_with(&start)) {
+                for (_, entry) in chunk.entries().filter(|(_, entry)| entry.folded.starts_with(&start)) {
                     best.offer(Suggestion { score: score_of(entry), ..entry.suggestion });
                 }
             }
@@ -95,9 +94,9 @@ impl Suggestions {
         Ok(starts)
     }
 
-    /// Returns the first text in lower case that does not sort before `from`.
+    /// Returns the first folded text that does not sort before `from`.
     fn first_from(&self, from: &[u8]) -> Option<&[u8]> {
-        let chunks = self.chunks.iter().skip(self.last_chunk(|first| first.lower_case < from));
-        chunks.flat_map(|chunk| chunk.entries()).map(|(_, entry)| entry.lower_case).find(|text| *text >= from)
+        let chunks = self.chunks.iter().skip(self.last_chunk(|first| first.folded < from));
+        chunks.flat_map(|chunk| chunk.entries()).map(|(_, entry)| entry.folded).find(|text| *text >= from)
     }
 }

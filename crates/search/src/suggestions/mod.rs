@@ -1,6 +1,6 @@
 //! The value of FT.SUGADD: texts with scores, for completing what a user has typed.
 //!
-//! The texts are sorted by their lower case, and divided into chunks. A clone shares the chunks, and a change copies
+//! The texts are sorted by their folded form, and divided into chunks. A clone shares the chunks, and a change copies
 //! only one of them.
 
 mod chunk;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use self::chunk::{Chunk, Entry};
 pub use self::complete::Completion;
-use crate::text::to_lower_case;
+use crate::text::{folded, lower_letters};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Suggestion<'a> {
@@ -32,6 +32,11 @@ pub struct Suggestions {
 /// Returns the number of characters of UTF-8 text.
 fn length_of(text: &[u8]) -> usize {
     text.iter().filter(|byte| !is_continuation(**byte)).count()
+}
+
+/// Returns the folded text. A text of invisible characters stays as it is, because a chunk has no empty keys.
+fn key_of(text: &[u8]) -> Vec<u8> {
+    Some(folded(text)).filter(|key| !key.is_empty()).unwrap_or_else(|| text.to_vec())
 }
 
 fn is_continuation(byte: u8) -> bool {
@@ -63,6 +68,16 @@ impl Suggestions {
         (0..).map_while(|index| self.part(index)).flatten()
     }
 
+    /// Visits the suggestions in the order of their letters in lower case. So a digest does not depend on the folding.
+    pub fn for_each_by_letters(&self, visit: impl FnMut(Suggestion<'_>)) {
+        if self.iter().all(|suggestion| suggestion.text.is_ascii()) {
+            return self.iter().for_each(visit);
+        }
+        let mut all: Vec<_> = self.iter().collect();
+        all.sort_by_cached_key(|suggestion| (lower_letters(suggestion.text), suggestion.text));
+        all.into_iter().for_each(visit);
+    }
+
     /// Iterates over a few kilobytes of suggestions. Returns `None` after the last part.
     pub fn part(&self, index: usize) -> Option<impl Iterator<Item = Suggestion<'_>>> {
         Some(self.chunks.get(index)?.entries().map(|(_, entry)| entry.suggestion))
@@ -73,9 +88,9 @@ impl Suggestions {
         self.chunks.partition_point(|chunk| is_before(&chunk.first())).saturating_sub(1)
     }
 
-    /// Upper and lower case make a difference here.
+    /// Compares the bytes, so two texts with the same folded form are different suggestions.
     pub fn get(&self, text: &[u8]) -> Option<Suggestion<'_>> {
-        let key = (&to_lower_case(text)[..], text);
+        let key = (&key_of(text)[..], text);
         self.part(self.last_chunk(|first| first.key() <= key))?.find(|suggestion| suggestion.text == text)
     }
 
@@ -92,15 +107,15 @@ impl Suggestions {
 
     /// Returns true if the text was present.
     fn replace(&mut self, text: &[u8], new: Option<Suggestion<'_>>) -> bool {
-        let lower_case = &to_lower_case(text)[..];
-        let index = self.last_chunk(|first| first.key() <= (lower_case, text));
+        let folded = &key_of(text)[..];
+        let index = self.last_chunk(|first| first.key() <= (folded, text));
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
         } else {
             self.chunk_bytes -= self.chunks[index].memory_bytes();
         }
         let chunk = Arc::make_mut(&mut self.chunks[index]);
-        let has_existed = chunk.replace((lower_case, text), new.map(|suggestion| Entry { lower_case, suggestion }));
+        let has_existed = chunk.replace((folded, text), new.map(|suggestion| Entry { folded, suggestion }));
         self.len = self.len + usize::from(new.is_some()) - usize::from(has_existed);
         if chunk.is_empty() {
             self.chunks.remove(index);

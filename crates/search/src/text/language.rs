@@ -3,8 +3,9 @@
 use frostem::Algorithm;
 use rphonetic::{DoubleMetaphone, Encoder};
 
-/// The first byte of a stem in the dictionary. It keeps stems apart from words.
-const STEM_MARK: u8 = 0;
+/// The first byte of a stem in the dictionary. It keeps stems apart from words. Chinese has no stems, so its parts of
+/// words use this mark.
+pub const STEM_MARK: u8 = 0;
 /// The first byte of a *sound*: a code that is equal for words that sound alike.
 pub const SOUND_MARK: u8 = 1;
 /// No language has longer words, and a stemmer can be slow on them.
@@ -116,7 +117,7 @@ impl Stemmer {
         self.language
     }
 
-    /// Returns [`STEM_MARK`] followed by the stem of a lower-case word. Returns `None` if the word is too long or not
+    /// Returns [`STEM_MARK`] followed by the stem of a folded word. Returns `None` if the word is too long or not
     /// UTF-8, or if the language has no stems.
     pub fn marked_stem(&self, word: &[u8]) -> Option<Vec<u8>> {
         let word = str::from_utf8(word).ok().filter(|word| word.len() <= STEMMED_BYTES_MAX)?;

@@ -30,18 +30,30 @@ fn characters(text: &[u8]) -> Characters {
 }
 
 impl Pattern {
-    /// The text has `*` and `?`. After a backslash, they stand for themselves.
-    pub fn wildcard(text: &[u8]) -> Pattern {
-        let (mut letters, mut parts) = (characters(text).into_iter(), Vec::new());
-        while let Some(letter) = letters.next() {
-            parts.push(match letter {
-                '*' => WildcardPart::AnyText,
-                '?' => WildcardPart::AnyChar,
-                '\\' => WildcardPart::Char(letters.next().unwrap_or('\\')),
-                _ => WildcardPart::Char(letter),
-            });
+    /// The text has `*` and `?`. After a backslash, they stand for themselves. `form` changes the text between them.
+    pub fn wildcard(text: &[u8], form: impl Fn(&[u8]) -> Vec<u8>) -> Pattern {
+        let (mut bytes, mut parts, mut literal) = (text.iter().copied(), Vec::new(), Vec::new());
+        loop {
+            match bytes.next() {
+                Some(b'\\') => literal.push(bytes.next().unwrap_or(b'\\')),
+                sign @ (Some(b'*' | b'?') | None) => {
+                    parts.extend(characters(&form(&std::mem::take(&mut literal))).into_iter().map(WildcardPart::Char));
+                    let Some(sign) = sign else { return Pattern::Wildcard(parts) };
+                    parts.push(if sign == b'*' { WildcardPart::AnyText } else { WildcardPart::AnyChar });
+                }
+                Some(byte) => literal.push(byte),
+            }
         }
-        Pattern::Wildcard(parts)
+    }
+
+    /// Returns the pattern for a text with a `*` before it, after it, on both sides or on none.
+    pub fn affix(text: Vec<u8>, is_open_at_start: bool, is_open_at_end: bool) -> Pattern {
+        match (is_open_at_start, is_open_at_end) {
+            (true, true) => Pattern::Infix(text),
+            (true, false) => Pattern::Suffix(text),
+            (false, true) => Pattern::Prefix(text),
+            (false, false) => Pattern::Exact(text),
+        }
     }
 
     pub fn fuzzy(word: &[u8], distance: usize) -> Pattern {
