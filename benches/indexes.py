@@ -2,6 +2,7 @@
 """Measures indexes beside Redis 8.8 with RediSearch, and prints tables of docs/benchmarks.md.
 
     python3 benches/indexes.py target/release/cairn-server MODULES    MODULES has rejson.so and redisearch.so
+    python3 benches/indexes.py target/release/cairn-server OLD_BUILD  compares two builds
 
 The servers have one core and no log. Their CPU time includes all threads and child processes, until the server is
 quiet again. Commands arrive in pipelines of 32. A query counts only if both servers give the same total. They
@@ -20,10 +21,12 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import cpu
 from harness.pipelines import Command, ask, batches, connect, cpu_s, encode, exchange, report, used_bytes
 from harness.server import Program, Server, pin_self, stop_all_at_exit
 
@@ -59,6 +62,9 @@ class Bench:
 
     def start(self, number: int, is_fresh: bool = True) -> Server:
         return Server(self.programs[number], FIRST_PORT + number, SERVER_CPU, self.folder / str(number), fresh=is_fresh)
+
+    def start_cairn(self, number: int, is_fresh: bool = True) -> Server:
+        return Server(self.programs[1], FIRST_PORT + number, SERVER_CPU, self.folder / str(number), fresh=is_fresh)
 
     def start_both(self, stack: ExitStack) -> list[Server]:
         return [stack.enter_context(self.start(number)) for number in (0, 1)]
@@ -254,26 +260,100 @@ def measure_growth(bench: Bench) -> None:
         report(*row)
 
 
-PARTS = {"writes": measure_writes, "catalogue": measure_catalogue, "text": measure_text, "growth": measure_growth}
+def create_tenants(server: Server, count: int) -> None:
+    """One index has the keys of all tenants."""
+    prefixes = [f"tenant:{number}:" for number in range(count)] if count > 1 else ["tenant:"]
+    cpu_s(server, batches([f"FT.CREATE {it} PREFIX 1 {it} SCHEMA name TEXT n NUMERIC".split() for it in prefixes]))
+
+
+def unindexed_sets_us(bench: Bench) -> list[float]:
+    load = batches([["SET", f"tenants:{number % 10_000}", "x"] for number in range(500_000)])
+    with ExitStack() as stack:
+        servers = [stack.enter_context(bench.start_cairn(number)) for number in (0, 1)]
+        for server, count in zip(servers, (1, 1000), strict=True):
+            create_tenants(server, count)
+        return bench.medians(servers, lambda server: 2 * cpu_s(server, load))
+
+
+def tenant_starts_s(bench: Bench) -> list[float]:
+    keys = [["HSET", f"tenant:{n % 300}:{n}", "name", bench.texts[n], "n", str(n)] for n in range(FEW_PRODUCTS)]
+    for number, count in enumerate((1, 300)):
+        with bench.start_cairn(number) as server:
+            create_tenants(server, count)
+            cpu_s(server, batches(keys))
+            server.command("SAVE")
+
+    def measure(number: int) -> float:
+        with bench.start_cairn(number, False) as server:
+            server.wait_for("search", "search_total_num_docs_in_indexes", str(FEW_PRODUCTS))
+            server.wait_until_quiet()
+            return cpu.sample(server.pid).total_ns / 1e9
+
+    rounds = [(measure(0), measure(1)) for _ in range(bench.rounds)]
+    return [statistics.median(column) for column in zip(*rounds, strict=True)]
+
+
+def longest_wait_ms(server: Server, commands: Sequence[Command], probe: Command) -> float:
+    """Repeats `probe` while another client runs the commands, and then until the index is built."""
+    longest, batch = 0.0, batches([probe])[0]
+    with connect(server) as link, ThreadPoolExecutor() as pool:
+        running = pool.submit(cpu_s, server, batches(commands))
+        while not running.done() or server.info("search")["search_number_of_active_indexes_indexing"] != "0":
+            started = time.perf_counter()
+            exchange(link, batch)
+            longest = max(longest, time.perf_counter() - started)
+            time.sleep(0.002)
+        running.result()
+    return 1e3 * longest
+
+
+def measure_tenants(bench: Bench) -> None:
+    print("\n| Cairn alone | first | second | ratio |\n|---|---:|---:|---:|")
+    report("SET of a key without an index: 1 index; 1,000", unindexed_sets_us(bench), "µs")
+    report("CPU time of a start with 100,000 keys: 1 index; 300", tenant_starts_s(bench), "s")
+    get, query = ["GET", "plain"], search("products", "@brand:{brand7}")
+    create = f"FT.CREATE products SCHEMA {' '.join(FIELDS)}".split()
+    rows: dict[str, tuple[list[Command], Command]] = {
+        "GET beside a transaction that waits for a build": ([create, ["MULTI"], query, ["EXEC"]], get),
+        "query during FT.ALTER": (["FT.ALTER products SCHEMA ADD size NUMERIC".split()], query),
+        "GET beside FT.DROPINDEX DD": ([["FT.DROPINDEX", "products", "DD"]], get),
+    }
+    print("\n| 300,000 keys | longest wait |\n|---|---:|")
+    with bench.start(1) as server:
+        cpu_s(server, bench.products(3 * FEW_PRODUCTS, 0))
+        for name, (commands, probe) in rows.items():
+            server.wait_until_quiet()
+            print(f"| {name} | {longest_wait_ms(server, commands, probe):.0f} ms |", flush=True)
+
+
+PARTS = {
+    "writes": measure_writes,
+    "catalogue": measure_catalogue,
+    "text": measure_text,
+    "growth": measure_growth,
+    "tenants": measure_tenants,
+}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("server", type=Path)
-    parser.add_argument("modules", type=Path)
+    parser.add_argument("other", type=Path, help="the folder of the modules of Redis, or another build")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     arguments = parser.parse_args()
     stop_all_at_exit()
     pin_self(LOAD_CPU)
-    files = [str(arguments.modules.resolve() / name) for name in ("rejson.so", "redisearch.so")]
+    files = [str(arguments.other.resolve() / name) for name in ("rejson.so", "redisearch.so")]
     # Redis needs less CPU time without its query threads. With a long timeout, its answers are complete.
     options = ("--loadmodule", files[0], "--loadmodule", files[1], "--search-workers", "0", "--search-timeout", "99999")
-    programs = (Program("Redis", str(REDIS), options), Program("Cairn", str(arguments.server.resolve())))
+    is_build = arguments.other.is_file()
+    other = Program("before", str(arguments.other.resolve())) if is_build else Program("Redis 8.8", str(REDIS), options)
+    programs = (other, Program("Cairn", str(arguments.server.resolve())))
     texts = read_texts()
     counts = Counter(word for text in texts for word in re.findall(r"\b[a-z]{5,}\b", text))
     words = [word for word, _ in counts.most_common() if word not in ("their", "there", "these")]
-    print("| CPU time per command, memory, or time | Redis 8.8 | Cairn | ratio |\n|---|---:|---:|---:|")
+    print(f"| CPU time per command, memory, or time | {other.name} | Cairn | ratio |\n|---|---:|---:|---:|")
     with tempfile.TemporaryDirectory() as folder:
         for part in arguments.parts:
             PARTS[part](Bench(programs, Path(folder), arguments.rounds, texts, words))

@@ -137,7 +137,7 @@ impl Row {
             FieldKind::Shape(coordinates) => {
                 let shape = Shape::parse(text, *coordinates)
                     .ok_or_else(|| RowError::InvalidShape { field, value: text.into() })?;
-                return self.push(field, &shape.stored_form(text));
+                return self.push(field, &shape.stored_form());
             }
             FieldKind::Vector(options) => {
                 let (found, expected) = (text.len(), options.settings().vector_bytes());
@@ -179,7 +179,7 @@ impl Row {
 
 /// Returns true if a number or a place is left empty, as in a form or a CSV file. Then the field is missing.
 fn is_blank(kind: &FieldKind, text: &[u8]) -> bool {
-    matches!(kind, FieldKind::Numeric | FieldKind::Geo) && trim(text).is_empty()
+    matches!(kind, FieldKind::Numeric | FieldKind::Geo | FieldKind::Shape(_)) && trim(text).is_empty()
 }
 
 /// Returns the vectors of a field of a JSON document, one after the other.

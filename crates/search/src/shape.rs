@@ -125,7 +125,7 @@ impl Shape {
     }
 
     /// Returns the bytes that an index keeps.
-    pub fn stored_form(&self, _text: &[u8]) -> Vec<u8> {
+    pub fn stored_form(&self) -> Vec<u8> {
         let mut corners = vec![self.bounds.min(), self.bounds.max()];
         if let Geometry::Polygon(polygon) = &self.given {
             corners.extend(polygon.exterior());

@@ -89,8 +89,10 @@ fn edges_on_the_sphere_take_the_shortest_way() {
 fn an_invalid_shape_is_refused() {
     let (index, nested) = (index_of("", &[]), "GEOMETRYCOLLECTION(".repeat(5000));
     let around_pole = "POLYGON((0 80,120 80,-120 80,0 80))";
+    assert!(
+        Row::default().read_hash(index.definition(), |_| Some("")).is_ok() && parse(&index, "@s:[WITHIN '']").is_err()
+    );
     for shape in [
-        "",
         "POINT(1)",
         "POINT EMPTY",
         "POLYGON EMPTY",

@@ -1,6 +1,6 @@
 //! FT.EXPLAIN, FT.EXPLAINCLI and FT.PROFILE, which show how a query was understood.
 
-use super::call::{Call, Runner, answer, check_memory, run_on_worker_or_pool};
+use super::call::{Call, Runner, answer, check_memory, run_for_index};
 use super::cluster::known_definitions;
 use super::matches::Stop;
 use super::task::{Kind, Task};
@@ -23,7 +23,7 @@ fn lines(call: &Call, kind: Kind, runner: &Runner<'_, '_>, args: &[&[u8]]) -> Re
 /// FT.EXPLAIN index query [option ...]
 pub fn explain(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let call = Call::new(cx, args);
-    run_on_worker_or_pool(cx, args, move |runner, args, reply| {
+    run_for_index(cx, Some(args[1]), args, move |runner, args, reply| {
         reply.bulk_text(&(lines(&call, Kind::Search, runner, args)?.join("\n") + "\n"));
         Ok(())
     })
@@ -32,7 +32,7 @@ pub fn explain(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// FT.EXPLAINCLI index query [option ...]. As in Redis, the last line is empty.
 pub fn explain_cli(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let call = Call::new(cx, args);
-    run_on_worker_or_pool(cx, args, move |runner, args, reply| {
+    run_for_index(cx, Some(args[1]), args, move |runner, args, reply| {
         let lines = lines(&call, Kind::Search, runner, args)?;
         reply.array(lines.len() + 1);
         lines.iter().map(String::as_str).chain([""]).for_each(|line| reply.simple(line));
@@ -54,7 +54,7 @@ pub fn profile(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if query_at >= args.len() || !args[query_at - 1].eq_ignore_ascii_case(b"QUERY") {
         return Err(ReplyError::new("The QUERY keyword is expected, with a query"));
     }
-    run_on_worker_or_pool(cx, args, move |runner, args, reply| {
+    run_for_index(cx, Some(args[1]), args, move |runner, args, reply| {
         let (args, has_names) = ([&args[..2], &args[query_at..]].concat(), reply.protocol == Protocol::Resp3);
         let (plan, started) = (lines(&call, kind, runner, &args)?, clock::raw_ticks());
         if has_names {

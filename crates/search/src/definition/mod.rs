@@ -213,7 +213,7 @@ impl Definition {
             .fold(self.key_type as u64, |hash, text| xxhash_rust::xxh3::xxh3_64_with_seed(text, hash))
     }
 
-    /// The word must be in lower case.
+    /// The word must be folded. `text::StopWords` also knows the other forms.
     pub(crate) fn is_stop_word(&self, word: &[u8]) -> bool {
         const DEFAULT: [&str; 33] = [
             "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it", "no", "not",

@@ -10,8 +10,11 @@ use crate::commands::series::selection;
 use crate::config::choices::{Choice, ScorerName};
 use crate::resp::Protocol;
 
-/// The version of the message format. Increase it if the encoding of a question or a part changes.
+/// The version of the message format. Increase it if the encoding of a question changes.
 const FORMAT: u64 = 6;
+/// The first number of a subject. Choose a higher one if the encoding or the meaning of its parts changes.
+const INDEX_FORMAT: u64 = 2;
+const SERIES_FORMAT: u64 = 1;
 /// The encoding of `None` for a limit.
 const MISSING_LIMIT: u64 = u64::MAX;
 /// The last number of a question after CLIENT NO-TOUCH. Other questions lack it.
@@ -43,23 +46,23 @@ impl Subject {
     fn encode(&self, encoder: &mut Encoder) {
         match self {
             Subject::Index(IndexSubject { kind, name, version, fingerprint }) => {
-                [0, *kind as u64, *fingerprint].into_iter().for_each(|number| encoder.number(number));
+                [INDEX_FORMAT, *kind as u64, *fingerprint].into_iter().for_each(|number| encoder.number(number));
                 encoder.bytes(name);
                 version.encode(encoder);
             }
             Subject::Series(SeriesSubject { kind, db }) => {
-                [1, *kind as u64, (*db).into()].into_iter().for_each(|number| encoder.number(number));
+                [SERIES_FORMAT, *kind as u64, (*db).into()].into_iter().for_each(|number| encoder.number(number));
             }
         }
     }
 
     fn decode(decoder: &mut Decoder<'_>) -> Option<Subject> {
         match (decoder.number()?, decoder.number()? as usize, decoder.number()?) {
-            (0, kind, fingerprint) => {
+            (INDEX_FORMAT, kind, fingerprint) => {
                 let (name, version) = (decoder.bytes()?.to_vec(), Version::decode(decoder)?);
                 Some(Subject::Index(IndexSubject { kind: *Kind::ALL.get(kind)?, name, version, fingerprint }))
             }
-            (1, kind, db) => {
+            (SERIES_FORMAT, kind, db) => {
                 Some(Subject::Series(SeriesSubject { kind: *selection::Kind::ALL.get(kind)?, db: db.try_into().ok()? }))
             }
             _ => None,
