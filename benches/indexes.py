@@ -285,7 +285,9 @@ def tenant_starts_s(bench: Bench) -> list[float]:
 
     def measure(number: int) -> float:
         with bench.start_cairn(number, False) as server:
-            server.wait_for("search", "search_total_num_docs_in_indexes", str(FEW_PRODUCTS))
+            server.wait_for("persistence", "loading", "0")
+            names = [f"tenant:{tenant}:" for tenant in range(300)] if number else ["tenant:"]
+            cpu_s(server, batches([search(name, "water") for name in names]))
             server.wait_until_quiet()
             return cpu.sample(server.pid).total_ns / 1e9
 

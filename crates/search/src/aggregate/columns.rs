@@ -83,7 +83,7 @@ pub(super) fn add_segment(
     let inputs: Vec<_> = inputs.collect::<Option<_>>()?;
     let count = keys.iter().try_fold(1_usize, |count, key| count.checked_mul(key.rank_end()))?;
     let mut known = (count <= COMBINATIONS_PER_MATCH * part.documents.len()).then(|| vec![UNKNOWN; count])?;
-    let (mut combinations, mut numbers) = (Vec::new(), Vec::new());
+    let (mut combinations, mut numbers, mut values) = (Vec::new(), Vec::new(), Vec::new());
     Some(part.documents.chunks(MATCHES_PER_ROUND).try_for_each(|documents| {
         // After a stop, all reducers must have the same matches.
         meter.spend(WORK_PER_VALUE * documents.len() * (keys.len() + inputs.len()))?;
@@ -106,19 +106,21 @@ pub(super) fn add_segment(
             numbers.push(known[combination] as usize);
         }
         for (number, [value, order]) in inputs.iter().enumerate() {
-            let needs_age = groups.grouping.reductions[number].reducer.needs_age();
+            let reducer = groups.grouping.reductions[number].reducer;
+            if let (Column::Numbers(column), true) = (value, reducer.folds_numbers()) {
+                // Read all values first, so that their cache misses overlap.
+                values.clear();
+                let value_of =
+                    |(group, document): (&usize, &u32)| Some((*group, column.value(column.rank(*document))?));
+                values.extend(numbers.iter().zip(documents).filter_map(value_of));
+                groups.fold_numbers(number, &values);
+                continue;
+            }
+            let needs_age = reducer.needs_age();
             for (&group, &document) in numbers.iter().zip(documents) {
-                // The usual reducers have no input, or one number.
-                match (value, needs_age) {
-                    (Column::None, false) => {
-                        groups.reduce(group, number, [NULL; 2], (0, 0))?;
-                        continue;
-                    }
-                    (Column::Numbers(column), false) if let Some(found) = column.value(column.rank(document)) => {
-                        groups.reduce(group, number, [&Scalar::Number(found), NULL], (0, 0))?;
-                        continue;
-                    }
-                    _ => {}
+                if let (Column::None, false) = (value, needs_age) {
+                    groups.reduce(group, number, [NULL; 2], (0, 0))?;
+                    continue;
                 }
                 let age = if needs_age { Match::age_of(part.segment, document) } else { (0, 0) };
                 groups.reduce(group, number, [&value.value(document), &order.value(document)], age)?;

@@ -13,6 +13,7 @@ use super::{Age, Cell, check_memory};
 use crate::error::AggregateError as Error;
 use crate::expression::Scalar;
 use crate::meter::Meter;
+use crate::number::Number;
 use crate::wire::{Decoder, Encoder};
 
 pub(super) const NULL: &Scalar<'static> = &Scalar::Null;
@@ -89,6 +90,14 @@ impl<'p> Groups<'p> {
                 self.bytes += bytes;
                 check_memory(self.bytes)
             }
+        }
+    }
+
+    /// Like [`Groups::reduce`] for each group and value. The reducer must fold numbers.
+    pub fn fold_numbers(&mut self, number: usize, values: &[(usize, Number)]) {
+        let reducer = self.grouping.reductions[number].reducer;
+        for (group, value) in values {
+            reducer.add_numbers(&mut self.groups[*group].states[number], 1, *value, 0.0);
         }
     }
 

@@ -93,6 +93,11 @@ impl Reducer {
         }
     }
 
+    /// Returns true if the state has a fixed size, and takes only numbers.
+    pub fn folds_numbers(self) -> bool {
+        matches!(self, Reducer::Sum | Reducer::Average | Reducer::Minimum | Reducer::Maximum | Reducer::Deviation)
+    }
+
     /// Returns false if [`Reducer::add`] ignores the age.
     pub fn needs_age(self) -> bool {
         matches!(self, Reducer::First { .. } | Reducer::Sample(_))
@@ -131,18 +136,18 @@ impl Reducer {
 
     /// Adds the content of another [`State::Fold`] or [`State::Moments`].
     #[inline(always)]
-    fn add_numbers(self, state: &mut State, added_count: u64, added: Number, added_squares: f64) {
+    pub fn add_numbers(self, state: &mut State, added_count: u64, added: Number, added_squares: f64) {
         match state {
             _ if added_count == 0 => {}
             State::Fold { count, value } => {
                 *count = count.saturating_add(added_count);
-                *value = match self {
-                    Reducer::Minimum if added < *value => added,
-                    Reducer::Maximum if added > *value => added,
-                    Reducer::Minimum | Reducer::Maximum => *value,
-                    Reducer::Average => (value.to_f64() + added.to_f64()).into(),
-                    _ => *value + added,
-                };
+                match self {
+                    Reducer::Minimum if added < *value => *value = added,
+                    Reducer::Maximum if added > *value => *value = added,
+                    Reducer::Minimum | Reducer::Maximum => {}
+                    Reducer::Average => *value = (value.to_f64() + added.to_f64()).into(),
+                    _ => *value = *value + added,
+                }
             }
             // The method of Chan, Golub and LeVeque.
             State::Moments { count, mean, squares } => {

@@ -41,6 +41,8 @@ use crate::text::TextSettings;
 
 /// A merge of several segments takes at most this part of the share of the budget.
 const MERGE_DIVISOR: usize = 4;
+/// Without pressure, a merge goes before the waiting inversions in one of this many turns.
+const RELAXED_TURNS_PER_MERGE: usize = 16;
 
 pub struct Index {
     definition: Arc<Definition>,
@@ -250,7 +252,9 @@ impl Index {
         };
         let mut kinds: [BeginJob<'_>; 2] =
             [&|documents| documents.begin_inversion(job_bytes), &|documents| documents.begin_merge(limits)];
-        kinds.rotate_left(turn % 2);
+        // A later merge removes more old versions for the same work.
+        let turns_per_merge = if pressure == Pressure::None { RELAXED_TURNS_PER_MERGE } else { 2 };
+        kinds.rotate_left(usize::from(turn % turns_per_merge == 1));
         let of_tail = || (pressure >= Pressure::High).then(|| take(&|documents| documents.begin_tail(job_bytes)))?;
         let has_removed = pressure > Pressure::None && self.reduce_waste_of_graphs();
         let Some((partition, job)) = kinds.into_iter().find_map(take).or_else(of_tail) else { return has_removed };

@@ -44,10 +44,14 @@ impl Numbers {
         if entries.is_empty() {
             return Numbers::default();
         }
-        entries.sort_by(|one, other| one.value().partial_cmp(&other.value()).expect("no value is NaN"));
+        let has_rests = entries.iter().any(|entry| entry.rest != 0);
+        if has_rests {
+            entries.sort_by_key(|entry| entry.rest);
+        }
+        entries.sort_by(|one, other| one.float.partial_cmp(&other.float).expect("no value is NaN"));
         entries.dedup_by(|later, earlier| (later.value(), later.document) == (earlier.value(), earlier.document));
         let (mut values, mut ends, mut ranks) = (Vec::new(), Vec::new(), vec![0_u32; document_count]);
-        let (has_rests, mut rests) = (entries.iter().any(|entry| entry.rest != 0), Vec::new());
+        let mut rests = Vec::new();
         for equal in entries.chunk_by(|one, other| one.value() == other.value()) {
             values.push(equal[0].float);
             rests.extend(has_rests.then_some(equal[0].rest));

@@ -33,7 +33,8 @@ impl<'a> Posting<'a> {
 }
 
 /// Appends a list. The postings must ascend.
-pub fn write_list(out: &mut Vec<u8>, postings: &[Posting<'_>]) {
+/// `on_positions` gets the encoded positions of each block.
+pub fn write_list(out: &mut Vec<u8>, postings: &[Posting<'_>], mut on_positions: impl FnMut(&[u8])) {
     write_varint(out, postings.len() as u32);
     for block in postings.chunks(BLOCK_POSTINGS) {
         let (first, last) = (block[0].document, block[block.len() - 1].document);
@@ -58,6 +59,7 @@ pub fn write_list(out: &mut Vec<u8>, postings: &[Posting<'_>]) {
         write_bits(out, widths[3], block.iter().scan(0, add_length));
         if position_bytes > 0 {
             block.iter().for_each(|posting| out.extend_from_slice(posting.encoded_positions));
+            on_positions(&out[out.len() - position_bytes as usize..]);
         }
     }
 }

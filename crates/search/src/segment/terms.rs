@@ -144,13 +144,12 @@ impl TermsWriter {
         if !postings.is_empty() {
             self.terms.push(term);
             self.starts.push(self.postings.len().try_into().expect("segments are far smaller"));
-            write_list(&mut self.postings, postings);
             self.counts.postings += postings.len();
-            for Posting { encoded_positions: bytes, .. } in postings {
+            write_list(&mut self.postings, postings, |positions| {
                 // Only the last byte of a varint lacks the highest bit.
-                self.counts.positions += bytes.iter().filter(|byte| **byte < 0x80).count();
-                self.counts.position_bytes += bytes.len();
-            }
+                self.counts.positions += positions.iter().filter(|byte| **byte < 0x80).count();
+                self.counts.position_bytes += positions.len();
+            });
         }
     }
 
