@@ -40,7 +40,7 @@ pub fn store_effects(mut effects: Vec<u8>, budget: &Budget) -> Bytes {
         file.write_all(effects)?;
         read_only_map::map_unlinked(file)
     };
-    // The room must also hold the work beside the data, which may have borrowed it.
+    // Leased memory also needs this room.
     if !budget.has_room_for_data(budget.leased_bytes() + effects.len() as u64)
         && has_temporary_space(effects.len() as u64)
         && let Ok(bytes) = in_file(&effects)

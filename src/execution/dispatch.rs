@@ -437,6 +437,7 @@ impl<'e> BatchRunner<'e> {
         out: &mut Vec<u8>,
     ) {
         session.set_transaction_error();
+        session.steps = None;
         if let Ok(command) = command {
             self.worker.stats.commands[command.id.index()].rejected_calls.add(1);
             if command.has(RUNS_QUEUE) {

@@ -3,6 +3,8 @@
 //! A transaction or a script with a query begins only when its index is built. A long removal runs in *steps*: its
 //! request runs again and again, and other clients run in between.
 
+use cairn_search::{Field, FieldKind};
+
 use super::context::Cx;
 use super::delays::DelayReason;
 use super::registry::{self, Command};
@@ -10,6 +12,7 @@ use super::request::Request;
 use super::spec::{RUNS_QUEUE, RUNS_SCRIPT};
 use super::{queue, scripts};
 use crate::engine::clients::session::Steps;
+use crate::engine::search::LiveIndex;
 use crate::engine::{Session, Worker};
 
 pub(super) const BUILD: DelayReason = DelayReason::LongWork { delay_ms: 5 };
@@ -35,40 +38,48 @@ pub(super) fn needs_unbuilt_index(worker: &Worker, session: &Session, request: R
 }
 
 /// The commands of a script are not known before it runs. So it waits if its code or its arguments have the name of a
-/// query command, and the name of an index that can answer no query yet.
+/// query command, and the name of an index that may be unable to answer.
 fn script_waits(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
     scripts::with_code(worker, command, args, |code| {
         let texts = || args[2..].iter().copied().filter(|text| text.len() <= NAME_BYTES_MAX).chain([code]);
-        let is_query = |word: &[u8]| {
-            let has_name =
-                |it: &Command| it.spec.waits_for_index.is_some() && word.eq_ignore_ascii_case(it.spec.name.as_bytes());
-            word.contains(&b'.')
-                && word[..2.min(word.len())].eq_ignore_ascii_case(b"ft")
-                && registry::all().iter().any(has_name)
-        };
+        let is_separator = |byte: &u8| !byte.is_ascii_alphabetic() && *byte != b'.';
+        if !texts().flat_map(|text| text.split(is_separator)).any(is_query_command) {
+            return false;
+        }
         let is_named = |name: &Vec<u8>| texts().any(|text| memchr::memmem::find(text, name).is_some());
-        let (engine, is_separator) = (&worker.engine, |byte: &u8| !byte.is_ascii_alphabetic() && *byte != b'.');
-        texts().flat_map(|text| text.split(is_separator)).any(is_query)
-            && engine.indexes.all().iter().filter(|live| live.is_building() && live.previous().is_none()).any(|live| {
-                let catalog = engine.catalog.current();
-                is_named(&live.name)
-                    || catalog.indexes.get(&live.name).is_some_and(|it| it.aliases.iter().any(is_named))
-            })
+        let may_be_used =
+            |field: &Field| matches!(field.kind, FieldKind::Text(_)) || texts().any(|text| field.is_named_in(text));
+        let (catalog, all) = (worker.engine.catalog.current(), worker.engine.indexes.all());
+        all.iter().filter(|live| live.is_building()).any(|live| {
+            let mut aliases = catalog.indexes.get(&live.name).into_iter().flat_map(|index| &index.aliases);
+            (is_named(&live.name) || aliases.any(is_named))
+                && live.previous().is_none_or(|previous| live.fields_after(&previous).iter().any(may_be_used))
+        })
     })
 }
 
+fn is_query_command(word: &[u8]) -> bool {
+    let has_name =
+        |it: &Command| it.spec.waits_for_index.is_some() && word.eq_ignore_ascii_case(it.spec.name.as_bytes());
+    word.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(b"ft.")) && registry::all().iter().any(has_name)
+}
+
 impl Cx<'_> {
-    /// Returns the number of steps that the request has done.
-    pub fn step_count(&self) -> usize {
-        let is_own = |steps: &Steps| steps.command_count == self.session.handle.commands_total.get();
-        self.session.steps.filter(is_own).map_or(0, |steps| steps.count)
+    /// Returns the progress of the request, unless this is its first step.
+    pub(crate) fn steps(&self) -> Option<&Steps> {
+        self.session.steps.as_deref().filter(|steps| steps.command_count == self.session.handle.commands_total.get())
     }
 
-    /// Lets the request run again after a pause. Its changes so far stay, and its reply is dropped.
-    pub fn continue_later(&mut self) {
+    /// Lets the request run again after a pause, from the start of its handler. Its changes so far stay, and its reply is
+    /// dropped. The next step must check that it still works on this index.
+    pub fn continue_later(&mut self, live: &LiveIndex) {
         assert!(self.can_use_pool(), "the client can wait");
-        let command_count = self.session.handle.commands_total.get();
-        self.session.steps = Some(Steps { command_count, count: self.step_count() + 1, has_next: true });
+        self.session.steps = Some(Box::new(Steps {
+            command_count: self.session.handle.commands_total.get(),
+            count: self.steps().map_or(0, |steps| steps.count) + 1,
+            index: live.identity(),
+            has_next: true,
+        }));
         self.keyspace.slots.skipped_busy_slot = true;
     }
 }

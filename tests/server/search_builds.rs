@@ -72,6 +72,8 @@ fn a_transaction_and_a_script_wait_for_the_build_before_they_begin() {
     check(&mut client, "FT.CREATE b PREFIX 1 p: SCHEMA name TEXT => +OK");
     let script = "local info = redis.call('FT.INFO', ARGV[1]) redis.call('ft.search', ARGV[1], 'w7') return info";
     assert!(is_built(&client.command(&["EVAL", script, "0", "b"])));
+    check(&mut client, "FT.ALTER b SCHEMA ADD note TEXT => +OK");
+    assert!(is_built(&client.command(&["EVAL", script, "0", "b"])));
 }
 
 #[test]
@@ -90,6 +92,20 @@ fn other_clients_run_while_an_index_goes_with_its_keys() {
     assert_eq!((client.reply(), client.reply()), (Reply::ok(), Reply::Integer(1)));
     assert!(client.info("commandstats", "cmdstat_ft.dropindex").starts_with("calls=1,"));
     check(&mut server.kill_and_restart(&directory, &[]).client(), "DBSIZE => :1\nFT._LIST => []");
+}
+
+#[test]
+fn a_removal_stays_with_its_index_if_the_alias_moves() {
+    let server = Server::start();
+    let (mut client, mut other) = (server.client(), server.client());
+    check(&mut client, "FT.CREATE old PREFIX 1 p: SCHEMA name TEXT => +OK\nFT.ALIASADD shop old => +OK");
+    check(&mut client, "FT.CREATE new PREFIX 1 n: SCHEMA name TEXT => +OK\nHSET n:1 name kept => :1");
+    add_products(&mut client, 30_000);
+    client.send(&encode_command(&["FT.DROPINDEX", "shop", "DD"]));
+    while other.run("DBSIZE").integer() > 30_000 {}
+    check(&mut other, "FT.ALIASUPDATE shop new => +OK");
+    assert_eq!(client.reply(), Reply::ok());
+    check(&mut client, "FT._LIST => [+new]\nKEYS * => [\"n:1\"]");
 }
 
 #[test]

@@ -50,5 +50,5 @@ pub use search::{
 pub use segment::Sizes;
 pub use shape::Coordinates;
 pub use suggestions::{Completion, Suggestion, Suggestions};
-pub use text::{Language, TextSettings, fold};
+pub use text::{Language, TextSettings, fold, may_have_other_spelling, spelling_in};
 pub use wire::{Decoder, Encoder};

@@ -47,7 +47,7 @@ impl Row {
         let score = definition.score_field.as_ref().and_then(|name| Some(Number::parse(get(name)?.as_ref())?.to_f64()));
         self.begin(definition, language, score);
         for (index, field) in definition.fields.iter().enumerate() {
-            if let Some(value) = get(&field.identifier).filter(|value| !is_blank(&field.kind, value.as_ref())) {
+            if let Some(value) = get(&field.identifier).filter(|value| !field.kind.is_blank(value.as_ref())) {
                 self.values.push(1);
                 self.push_text(index, &field.kind, value.as_ref())?;
             }
@@ -75,7 +75,7 @@ impl Row {
         );
         for (index, field) in definition.fields.iter().enumerate() {
             let mut values = select(&field.identifier).map_err(|error| RowError::Path { field: index, error })?;
-            values.retain(|value| !value.as_string().is_some_and(|text| is_blank(&field.kind, text)));
+            values.retain(|value| !value.as_string().is_some_and(|text| field.kind.is_blank(text)));
             self.values.extend((!values.is_empty()).then_some(1));
             let mut push = |value| self.push_json(index, &field.kind, value);
             match values[..] {
@@ -167,7 +167,7 @@ impl Row {
     fn push_json(&mut self, field: usize, kind: &FieldKind, value: Value<'_>) -> Result<(), RowError> {
         match (kind, value.view()) {
             (_, View::Null) => Ok(()),
-            (_, View::String(text)) if is_blank(kind, text) => Ok(()),
+            (_, View::String(text)) if kind.is_blank(text) => Ok(()),
             (FieldKind::Numeric, View::Number(number)) => self.push_number(field, Number::of_json(number)),
             (FieldKind::Numeric, _) => Err(RowError::WrongType { field, expected: "a number" }),
             (FieldKind::Tag(_), View::Bool(flag)) => self.push(field, if flag { b"true" } else { b"false" }),
@@ -177,9 +177,11 @@ impl Row {
     }
 }
 
-/// Returns true if a number or a place is left empty, as in a form or a CSV file. Then the field is missing.
-fn is_blank(kind: &FieldKind, text: &[u8]) -> bool {
-    matches!(kind, FieldKind::Numeric | FieldKind::Geo | FieldKind::Shape(_)) && trim(text).is_empty()
+impl FieldKind {
+    /// Returns true for a number, a place or a shape that has only white space. It counts as missing.
+    pub fn is_blank(&self, text: &[u8]) -> bool {
+        matches!(self, FieldKind::Numeric | FieldKind::Geo | FieldKind::Shape(_)) && trim(text).is_empty()
+    }
 }
 
 /// Returns the vectors of a field of a JSON document, one after the other.

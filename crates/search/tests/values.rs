@@ -75,11 +75,24 @@ fn words_and_tags_match_in_each_form() {
 }
 
 #[test]
+fn wildcards_and_stop_words_are_split_as_texts_are() {
+    check(
+        "STOPWORDS 1 qu’il SCHEMA t TEXT",
+        &[
+            ("O’Brien", &["w'O’Bri*'", "w'o’b?ien'", "qu’il brien"], &["w'D’Bri*'", "qu’elle brien"]),
+            ("2024年5月 25°C", &["w'2024年*'", "w'25°?'"], &["w'2025年*'"]),
+        ],
+    );
+}
+
+#[test]
 fn chinese_words_are_found_inside_longer_ones() {
     check(
         CHINESE,
         &[
             ("广州市天河区", &["广州", "廣州", "天河", "\"广州\"", "州", "广州市天河", "广州*"], &["州广", "深圳"]),
+            ("中国的外国银行", &["\"外国银行\"", "\"国的外国\""], &["\"中国银行\""]),
+            ("ノートパソコン", &["パソコン", "パソコン*", "パソ*"], &["パンダ*"]),
             ("研究生命的起源", &["生命", "研究", "生命起源", "\"生命的起源\""], &["\"起源生命\""]),
             ("臺灣的電腦ＡＰＰ", &["台湾", "电脑", "電腦", "app", "w'電?'"], &["电话"]),
         ],

@@ -68,6 +68,14 @@ impl<'a> Document<'a> {
 
     /// Returns a value for a row of FT.AGGREGATE.
     pub fn load(self, source: &Source, definition: &Definition, returns_arrays: bool) -> Cell<'static> {
+        let is_blank = |value: &Scalar<'_>| {
+            let (Source::First(identifier), Scalar::Text(text)) = (source, value) else { return false };
+            definition.fields.iter().any(|field| field.kind.is_blank(text) && field.identifier == *identifier)
+        };
+        self.load_as_stored(source, definition, returns_arrays).filter(|value| !is_blank(value))
+    }
+
+    fn load_as_stored(self, source: &Source, definition: &Definition, returns_arrays: bool) -> Cell<'static> {
         match (source, self) {
             (Source::Whole, _) => {
                 let mut list = Vec::new();

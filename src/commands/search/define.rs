@@ -10,7 +10,8 @@ use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
 use super::matches::index_own_writes;
 use super::purge::{
-    NO_PERMISSION_FOR_KEY, may_have_keys, prepare_removal, protect_kept_keys, remove_first_keys, remove_keys,
+    NO_PERMISSION_FOR_KEY, index_of_earlier_steps, may_have_keys, prepare_removal, protect_kept_keys,
+    remove_first_keys, remove_keys,
 };
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
@@ -115,7 +116,10 @@ fn run(
         return run_on_all_shards(cx, args, planner, make_plan);
     }
     let catalog = engine.catalog.current();
-    let plan = make_plan(&planner, &catalog.indexes, args)?;
+    let plan = match index_of_earlier_steps(cx)? {
+        Some(name) => make_plan(&planner, &catalog.indexes, &[&[args[0], &name], &args[2..]].concat())?,
+        None => make_plan(&planner, &catalog.indexes, args)?,
+    };
     if let Some(name) = plan.purged.as_ref().filter(|_| !plan.is_expiry)
         && remove_first_keys(cx, args, name)?
     {

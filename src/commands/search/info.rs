@@ -191,6 +191,11 @@ impl<'r> Map<'_, 'r> {
         self.reply
     }
 
+    /// Writes no exponent, because some tools cut the number after a few characters.
+    fn megabytes(&mut self, name: &str, bytes: u64) {
+        self.entry(name).double_text(&(bytes as f64 / BYTES_PER_MB).to_string());
+    }
+
     fn text(&mut self, name: &str, text: impl AsRef<[u8]>) {
         write_text(self.entry(name), text.as_ref());
     }
@@ -317,7 +322,7 @@ fn write_vector_options(map: &mut Map<'_, '_>, options: &VectorOptions) {
 
 fn write_sizes(map: &mut Map<'_, '_>, state: &State, sizes: &Sizes) {
     let write_megabytes = |map: &mut Map<'_, '_>, figures: &[(&str, Figure)]| {
-        figures.iter().for_each(|(name, figure)| map.entry(name).double(sizes.get(*figure) as f64 / BYTES_PER_MB));
+        figures.iter().for_each(|(name, figure)| map.megabytes(name, sizes.get(*figure)));
     };
     let (records, positions) = (sizes.get(Figure::Records), sizes.get(Figure::Positions));
     map.entry("num_docs").unsigned(state.documents);
@@ -337,7 +342,7 @@ fn write_sizes(map: &mut Map<'_, '_>, state: &State, sizes: &Sizes) {
             ("text_overhead_sz_mb", Figure::DictionaryBytes),
         ],
     );
-    map.entry("total_index_memory_sz_mb").double(state.memory_bytes as f64 / BYTES_PER_MB);
+    map.megabytes("total_index_memory_sz_mb", state.memory_bytes);
     for (name, sum, count) in [
         ("records_per_doc_avg", records, state.documents),
         ("bytes_per_record_avg", sizes.get(Figure::PostingBytes), records),

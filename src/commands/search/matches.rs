@@ -92,7 +92,8 @@ pub(super) fn wait_until_complete(
             SlotAccess::Waiting(_) if is_cancelled() => return Err(Stop::Interrupted),
             SlotAccess::Waiting(_) => {}
         }
-        if !live.refresh_next(access)? {
+        // Otherwise the query would later need its own time to split the documents.
+        if live.is_build_behind() || !live.refresh_next(access)? {
             std::thread::sleep(Duration::from_micros(200));
         }
     }

@@ -51,24 +51,32 @@ pub(super) fn may_have_keys(cx: &mut Cx<'_>, definition: &Definition) -> bool {
     })
 }
 
+/// Returns the name of the index whose keys the earlier steps of the request have removed. An alias may have moved
+/// since. Fails if another client has dropped this index.
+pub(super) fn index_of_earlier_steps(cx: &Cx<'_>) -> Result<Option<Vec<u8>>, ReplyError> {
+    let Some(index) = cx.steps().map(|steps| &steps.index) else { return Ok(None) };
+    let live = cx.engine().indexes.find(&index.name).filter(|live| live.identity() == *index);
+    Ok(Some(live.ok_or(NO_INDEX)?.name.clone()))
+}
+
 /// If an index has too many keys for one step, removes some and returns true. The handler must then return, and the
 /// request runs again. Takes no step if the removal could still be refused because of a later key.
 pub(super) fn remove_first_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) -> Result<bool, ReplyError> {
     require_indexed_keys(cx)?;
-    let (engine, count) = (cx.engine(), KEYS_PER_STEP + cx.step_count());
+    let (engine, count) = (cx.engine(), KEYS_PER_STEP + cx.steps().map_or(0, |steps| steps.count));
     let live = engine.indexes.find(name).ok_or(NO_INDEX)?;
     let may_write_all = AllowedKeys::of_call(cx.session, cx.command, args, WRITE)
         .is_none_or(|allowed| live.definition().prefixes.iter().all(|it| allowed.contains_all_with(it, WRITE)));
     if !cx.can_use_pool() || !may_write_all || !live.may_delete_all() || engine.slots.has_refused() {
         return Ok(false);
     } else if live.is_building() {
-        cx.continue_later();
+        cx.continue_later(&live);
         return Ok(true);
     }
     // If a field has expired, its key may no longer belong to the index.
     let (access, now_ms) = (&mut SlotAccess::Command(&mut cx.keyspace.slots), clock::unix_ms());
     if (0..EXPIRY_ROUNDS_PER_STEP).all(|_| live.update_expired(now_ms, access, engine.keyspace.hasher()) == Ok(true)) {
-        cx.continue_later();
+        cx.continue_later(&live);
         return Ok(true);
     }
     let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
@@ -78,7 +86,7 @@ pub(super) fn remove_first_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) ->
     }
     reserve_for_removal(cx, args, &keys)?;
     remove_keys(cx, &keys);
-    cx.continue_later();
+    cx.continue_later(&live);
     Ok(true)
 }
 

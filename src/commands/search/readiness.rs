@@ -18,15 +18,17 @@ pub(super) fn serving_index(
     settings: Settings,
 ) -> Arc<LiveIndex> {
     let Some(previous) = live.previous() else { return live };
-    let definition = live.definition();
-    let added = &definition.fields[previous.definition().fields.len()..];
+    let (definition, added) = (live.definition(), live.fields_after(&previous));
     // A word without a field can match in each TEXT field.
     let searches_new_text = || {
         let task = Task::parse(kind, args, settings, index).ok()?;
         let (query, of_vectors) = (task.selection().query(definition).ok()?, task.selection().vector_query(definition));
         Some([query].iter().chain(&of_vectors.ok()?).any(|query| query.searches_text_of(added)))
     };
-    let is_named = added.iter().any(|field| args[2..].iter().any(|argument| field.is_named_in(argument)));
+    let (query, others) = args[2..].split_at(usize::from(matches!(kind, Kind::Search | Kind::Aggregate)));
+    let is_named = added.iter().any(|field| {
+        query.iter().any(|query| field.is_named_in_query(query)) || others.iter().any(|other| field.is_named_in(other))
+    });
     if !is_named && searches_new_text() == Some(false) { previous } else { live }
 }
 

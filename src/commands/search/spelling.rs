@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_search::{Decoder, Definitions, Dictionary, Encoder, NamedDefinition, Word, fold};
+use cairn_search::{
+    Decoder, Definitions, Dictionary, Encoder, FieldKind, NamedDefinition, SearchOptions, Word, fold,
+    may_have_other_spelling, spelling_in,
+};
 
 use super::matches::Stop;
-use super::scan::Scan;
+use super::scan::{Extent, Scan};
 use super::selection::{Arguments, Selection, Settings, error};
 use crate::base::number::parse_u64;
+use crate::engine::search::SlotAccess;
 use crate::execution::CommandResult;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
@@ -17,6 +21,7 @@ const WORDS_MAX: usize = 1000;
 pub(super) struct SpellCheck<'a> {
     /// All documents.
     pub selection: Selection<'a>,
+    text: &'a [u8],
     words: Vec<Word>,
     distance: usize,
     /// The names of dictionaries with further suggestions, and of those with correct words.
@@ -53,16 +58,24 @@ impl<'a> SpellCheck<'a> {
             return Err(error(format!("The query has more than {WORDS_MAX} words to check")));
         }
         selection.timeout_ms = of_words.timeout_ms;
+        selection.reads_values = true;
         included.sort_unstable();
         included.dedup();
-        Ok(SpellCheck { selection, words, distance: distance as usize, included, excluded })
+        Ok(SpellCheck { selection, text: args[2], words, distance: distance as usize, included, excluded })
     }
 
-    pub fn collect(&self, scan: &Scan<'_>) -> Result<Spellings, Stop> {
+    pub fn collect(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Spellings, Stop> {
         let (matches, mut similar) = (scan.matches(None)?, Vec::new());
         for word in &self.words {
             let near = matches.words_near(word, self.distance, scan.must_stop)?;
-            similar.push(near.into_iter().map(|(word, count)| (word.to_vec(), count)).collect());
+            let is_correct = near.iter().any(|(other, _)| **other == word.text);
+            let mut counts = BTreeMap::new();
+            for (other, count) in near {
+                let needs_spelling = !is_correct && may_have_other_spelling(other);
+                let spelling = if needs_spelling { stored_spelling(scan, access, word, other)? } else { None };
+                counts.insert(spelling.unwrap_or_else(|| other.to_vec()), count);
+            }
+            similar.push(counts);
         }
         Ok(Spellings { document_count: matches.count() as u64, similar })
     }
@@ -114,10 +127,27 @@ impl<'a> SpellCheck<'a> {
                 .for_each(|other| _ = similar.entry(other.clone()).or_default());
             let mut suggestions: Vec<(Vec<u8>, u64)> = similar.into_iter().collect();
             suggestions.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-            write_suggestions(reply, &word.text, &suggestions, found.document_count);
+            let spelling = may_have_other_spelling(&word.text).then(|| spelling_in(self.text, &word.text)).flatten();
+            write_suggestions(reply, spelling.as_ref().unwrap_or(&word.text), &suggestions, found.document_count);
         }
         Ok(())
     }
+}
+
+/// Returns the folded word `other` as its first document spells it.
+fn stored_spelling(
+    scan: &Scan<'_>,
+    access: &mut SlotAccess<'_, '_>,
+    word: &Word,
+    other: &[u8],
+) -> Result<Option<Vec<u8>>, Stop> {
+    let query = word.query_for(other);
+    let found = scan.with_options(|options| scan.snapshot.search(&query, &SearchOptions { count: 1, ..options }))?;
+    let Some(hit) = found.hits.first() else { return Ok(None) };
+    let texts = || scan.definition().fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_)));
+    scan.read_document(hit, access, Extent::Fields, |document| {
+        texts().find_map(|field| spelling_in(&document.first(&field.identifier)??, other))
+    })
 }
 
 /// The score of a suggestion is the share of the documents that have it.

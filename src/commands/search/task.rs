@@ -109,7 +109,7 @@ impl<'a> Task<'a> {
     pub fn answer(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Answer, Stop> {
         Ok(match self {
             Task::Search(request) => Answer::Page(hits::page(scan, request, access)?),
-            Task::SpellCheck(check) => Answer::Spellings(check.collect(scan)?),
+            Task::SpellCheck(check) => Answer::Spellings(check.collect(scan, access)?),
             Task::Aggregate(request) => {
                 request.finish(request.collect(scan, access)?, &|| scan.extend_if_late().is_err())?
             }
@@ -121,7 +121,7 @@ impl<'a> Task<'a> {
     pub fn part(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Vec<u8>, Stop> {
         match self {
             Task::Search(request) => hits::part(scan, request, access),
-            Task::SpellCheck(check) => Ok(check.collect(scan)?.encode()),
+            Task::SpellCheck(check) => Ok(check.collect(scan, access)?.encode()),
             Task::Aggregate(request) => {
                 let aggregation = request.collect(scan, access)?;
                 // The encoding is smaller than the rows.

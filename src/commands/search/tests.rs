@@ -547,3 +547,26 @@ fn dictionaries_match_in_each_form() {
     assert_eq!(run(&mut server, "FT.SPELLCHECK i crème TERMS EXCLUDE words"), "*0");
     assert!(run(&mut server, "FT.SPELLCHECK i crèm TERMS INCLUDE words").ends_with("Cre\u{300}me"));
 }
+
+#[test]
+fn suggested_spellings_are_those_of_the_documents() {
+    let mut server = server_with_index();
+    run(&mut server, "HSET d:1 t \"Größe Fußball δρόμος classes\"");
+    for (wrong, right) in [("Fusball", "fußball"), ("Größa", "größe"), ("δρόμας", "δρόμος"), ("clases", "classes")]
+    {
+        let (term, sizes) = (wrong.to_lowercase(), [wrong.len(), right.len()]);
+        let expected = format!("*1 *3 +TERM ${} {term} *1 *2 $3 0.5 ${} {right}", sizes[0], sizes[1]);
+        assert_eq!(run(&mut server, &format!("FT.SPELLCHECK i {wrong}")), expected);
+    }
+    assert_eq!(run(&mut server, "FT.SPELLCHECK i FUSSBALL"), "*0");
+}
+
+#[test]
+fn an_empty_place_is_missing_in_an_aggregation() {
+    let mut server = TestServer::new();
+    for line in ["FT.CREATE shops SCHEMA p GEO", "HSET a p \" \"", "HSET b p 1,2"] {
+        run(&mut server, line);
+    }
+    let query = "FT.AGGREGATE shops * LOAD 1 @p APPLY geodistance(@p,1,2) AS d FILTER exists(@d)";
+    assert_eq!(run(&mut server, query), "*2 :1 *4 $1 p $3 1,2 $1 d $1 0");
+}

@@ -27,6 +27,7 @@ use crate::engine::messages::tracking::ClientTracking;
 use crate::engine::persistence_state::PendingJobResult;
 use crate::engine::pool::PoolCall;
 use crate::engine::replication::Replica;
+use crate::engine::search::IndexIdentity;
 use crate::engine::shutdown::FailureFlag;
 use crate::engine::state::Engine;
 use crate::replication::acks::Dependency;
@@ -223,7 +224,7 @@ pub struct Session {
     /// The latest wait for the memory of a reply.
     pub(crate) reply_wait: Option<ReplyWait>,
     /// The latest request that has run in several steps.
-    pub(crate) steps: Option<Steps>,
+    pub(crate) steps: Option<Box<Steps>>,
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
     /// The large buffer that contains the running requests. A key can keep this buffer as its string.
@@ -235,11 +236,11 @@ pub struct Session {
 }
 
 /// The progress of a request that runs in several steps.
-#[derive(Clone, Copy)]
 pub(crate) struct Steps {
     /// Number of commands that the client has run before this request.
     pub(crate) command_count: u64,
     pub(crate) count: usize,
+    pub(crate) index: IndexIdentity,
     /// True if the running step has asked for another one.
     pub(crate) has_next: bool,
 }

@@ -87,6 +87,18 @@ pub struct Usage {
     pub job_nanos: SharedCounter,
 }
 
+/// Tells an index from a later one with its name. FT.ALTER keeps the identity.
+pub struct IndexIdentity {
+    pub name: Vec<u8>,
+    usage: Arc<Usage>,
+}
+
+impl PartialEq for IndexIdentity {
+    fn eq(&self, other: &IndexIdentity) -> bool {
+        Arc::ptr_eq(&self.usage, &other.usage)
+    }
+}
+
 /// The last count of the different terms.
 #[derive(Clone, Copy)]
 pub struct TermCount {
@@ -163,6 +175,10 @@ impl LiveIndex {
         self.index.definition()
     }
 
+    pub fn identity(&self) -> IndexIdentity {
+        IndexIdentity { name: self.name.clone(), usage: self.usage.clone() }
+    }
+
     pub fn statistics(&self) -> Statistics {
         self.index.statistics()
     }
@@ -185,6 +201,11 @@ impl LiveIndex {
     pub fn is_complete(&self) -> bool {
         // In this order, because slots move from the first set to the second.
         !self.host.replaced.has_any() && self.stale.count() == 0
+    }
+
+    /// Returns true if the jobs of a build have read many more documents than they have split into words.
+    pub fn is_build_behind(&self) -> bool {
+        self.is_building() && self.index.is_behind()
     }
 
     /// Returns true if background jobs are making the index complete.

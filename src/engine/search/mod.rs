@@ -41,7 +41,7 @@ use self::cursors::Cursors;
 use self::graphs::GraphFiles;
 use self::index_set::IndexSet;
 use self::live_index::Origin;
-pub use self::live_index::{LiveIndex, TermCount};
+pub use self::live_index::{IndexIdentity, LiveIndex, TermCount};
 use self::query_memory::QueryLeases;
 use self::refresh::ReplacedSlots;
 use self::shards::Shards;

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use cairn_search::Field;
+
 use super::LiveIndex;
 use crate::base::budget::{Budget, Lease};
 use crate::base::memory::Gauge;
@@ -19,6 +21,11 @@ impl LiveIndex {
     /// Returns the previous index, if it is complete and this one is not.
     pub fn previous(&self) -> Option<Arc<LiveIndex>> {
         if self.is_complete() { None } else { self.previous.load_full().filter(|previous| previous.is_complete()) }
+    }
+
+    /// Returns the fields that the previous index lacks.
+    pub fn fields_after(&self, previous: &LiveIndex) -> &[Field] {
+        &self.definition().fields[previous.definition().fields.len()..]
     }
 
     /// Keeps an index that `replaced` has answered with, if this index only adds fields to it. Closes the others.

@@ -205,12 +205,12 @@ impl<'a> Pass<'a> {
             }
         }
         let can_continue = !self.readers[0].has_stopped;
-        for (at, mut reader) in self.readers.into_iter().enumerate() {
+        for mut reader in self.readers {
             let (live, has_stopped) = (reader.live, reader.has_stopped);
             reader.stop(self.finished, None);
             drop(reader);
-            // The job of another index may have ended, because this pass had its slots.
-            if !has_stopped && (at > 0 || outcome.is_err() || live.is_complete()) {
+            // The job of the index may have ended, because this pass had its slots.
+            if !has_stopped {
                 live.schedule();
             }
         }

@@ -27,10 +27,11 @@ fn one_pass_builds_all_indexes() {
 fn only_a_query_that_needs_a_new_field_waits_after_an_alteration() {
     let cases = [
         ("FT.SEARCH i @name:red LIMIT 0 0", ":1", false),
-        ("FT.SEARCH i @color:{prices} LIMIT 0 0", ":0", false),
+        ("FT.SEARCH i @color:{price} LIMIT 0 0", ":0", false),
         ("FT.TAGVALS i color", "blue", false),
         ("FT.AGGREGATE i * GROUPBY 1 @color", "blue", false),
         ("FT.SEARCH i cheap LIMIT 0 0", ":1", true),
+        ("FT.SEARCH i @price:[5] LIMIT 0 0 DIALECT 2", ":1", true),
         ("FT.SEARCH i che* LIMIT 0 0", ":1", true),
         ("FT.SEARCH i @name|note:cheap LIMIT 0 0", ":1", true),
         ("FT.SEARCH i * SORTBY price NOCONTENT", "b", true),

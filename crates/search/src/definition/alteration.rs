@@ -16,13 +16,24 @@ impl Field {
     /// Returns false if a query, an expression or an option certainly does not refer to this field. It may return true
     /// for a word that only looks like the name.
     pub fn is_named_in(&self, text: &[u8]) -> bool {
+        self.has_name_after(text, |before| is_border(before.last()))
+    }
+
+    /// Like [`Field::is_named_in`], for a query. There, a name follows `@`, or `|` in a list of fields.
+    pub fn is_named_in_query(&self, query: &[u8]) -> bool {
+        self.has_name_after(query, |before| matches!(before.trim_ascii_end().last(), Some(b'@' | b'|')))
+    }
+
+    fn has_name_after(&self, text: &[u8], is_start: impl Fn(&[u8]) -> bool) -> bool {
         let unescaped = |text: &[u8]| text.iter().copied().filter(|byte| *byte != b'\\').collect::<Vec<u8>>();
         let (name, text) = (unescaped(&self.name), unescaped(text));
-        let is_border = |byte: Option<&u8>| byte.is_none_or(|byte| !byte.is_ascii_alphanumeric());
-        (0..=text.len()).any(|at| {
-            text[at..].starts_with(&name) && is_border(text[..at].last()) && is_border(text.get(at + name.len()))
-        })
+        (0..=text.len())
+            .any(|at| text[at..].starts_with(&name) && is_start(&text[..at]) && is_border(text.get(at + name.len())))
     }
+}
+
+fn is_border(byte: Option<&u8>) -> bool {
+    byte.is_none_or(|byte| !byte.is_ascii_alphanumeric())
 }
 
 impl Query {

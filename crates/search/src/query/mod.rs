@@ -205,6 +205,12 @@ pub struct Word {
 }
 
 impl Word {
+    /// Returns a query for another folded word in the same fields.
+    pub fn query_for(&self, word: &[u8]) -> Query {
+        let (word, fields) = (word.to_vec(), self.fields);
+        Query::of(Kind::Word { word, fields, stems: Vec::new(), stem_fields: 0, sound: None }.into())
+    }
+
     /// Returns a test for folded words. It is true if at most `distance` characters must be inserted, removed or replaced.
     pub fn nearness_test(&self, distance: usize) -> impl Fn(&[u8]) -> bool + use<> {
         let pattern = Pattern::fuzzy(&self.text, distance);
@@ -339,10 +345,14 @@ pub(crate) struct Closeness {
     /// The number of other words that can be between them. `None` means no limit.
     pub slop: Option<u32>,
     pub is_in_order: bool,
+    /// True if each term is at the position of the term before it, or at the next one.
+    pub is_chain: bool,
 }
 
 impl Closeness {
-    pub const PHRASE: Closeness = Closeness { slop: Some(0), is_in_order: true };
+    pub const PHRASE: Closeness = Closeness { slop: Some(0), is_in_order: true, is_chain: false };
+    /// For the parts of Chinese words. A part has the position of the word in which it begins.
+    pub const CHAIN: Closeness = Closeness { is_chain: true, ..Closeness::PHRASE };
 }
 
 /// Returns the text fields whose options pass a test.

@@ -67,15 +67,16 @@ impl<'a> Parser<'a> {
             Token::Affix { term, is_open_at_start, is_open_at_end } => {
                 Pattern::affix(form(&self.text_of(term)?), is_open_at_start, is_open_at_end)
             }
-            Token::Wildcard(text) => {
-                let text = short(text.strip_prefix(b"$").map_or(Ok(text), |name| self.parameter(name))?)?;
-                self.count_operand(text.len())?;
-                Pattern::wildcard(text, form)
-            }
+            Token::Wildcard(text) => Pattern::wildcard(&self.wildcard_text(text)?, form),
             _ => return Ok(None),
         };
         self.lexer.advance();
         Ok(Some(pattern))
+    }
+
+    fn wildcard_text(&mut self, text: &[u8]) -> Result<Vec<u8>, QueryError> {
+        let text = short(text.strip_prefix(b"$").map_or(Ok(text), |name| self.parameter(name))?)?.to_vec();
+        self.count_operand(text.len()).map(|()| text)
     }
 
     // ---- text ---------------------------------------------------------------------------------------------------
@@ -88,8 +89,10 @@ impl<'a> Parser<'a> {
                 Pattern::affix(word, is_open_at_start && is_first, is_open_at_end && is_last)
             };
             return self.patterns(&text, affix).map(Some);
-        } else if let Some(pattern) = self.take_pattern(self.word_form())? {
-            return Ok(Some(Kind::Words { pattern, fields: self.fields }.into()));
+        } else if let Token::Wildcard(text) = self.lexer.token {
+            let text = self.wildcard_text(text)?;
+            self.lexer.advance();
+            return self.wildcard(&text).map(Some);
         }
         let mut ahead = self.lexer;
         ahead.advance();

@@ -290,7 +290,7 @@ impl Parser<'_> {
             children.push(right);
             return Some(left);
         }
-        let closeness = Closeness { slop: self.options.slop, is_in_order: self.options.is_in_order };
+        let closeness = Closeness { slop: self.options.slop, is_in_order: self.options.is_in_order, is_chain: false };
         Some(Kind::And { children: vec![left, right], closeness, form: AndForm::Open }.into())
     }
 

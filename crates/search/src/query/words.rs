@@ -96,6 +96,10 @@ impl Parser<'_> {
     fn term_in(&mut self, term: &[u8], language: Language, is_parameter: bool) -> Parsed {
         let (pieces, mut all) = (self.pieces_of_term(term, language)?, None);
         let keeps_stop_words = self.options.keeps_stop_words || is_parameter && pieces.len() == 1;
+        // A stop word such as `qu’il` has several words.
+        if pieces.len() > 1 && !keeps_stop_words && self.stop_words.contains(&folded(term)) {
+            return Ok(None);
+        }
         for (at, piece) in pieces.iter().enumerate() {
             if keeps_stop_words || !self.stop_words.contains(&piece.word) {
                 let parts = self.all_parts(piece.needed_parts(pieces[..at].last()));
@@ -111,7 +115,8 @@ impl Parser<'_> {
     }
 
     fn all_parts<'p>(&self, parts: impl IntoIterator<Item = &'p [u8]>) -> Option<Node> {
-        all_of(parts.into_iter().map(|part| self.exact_word(part.to_vec())).collect())
+        let nodes = parts.into_iter().map(|part| self.exact_word(part.to_vec())).collect();
+        joined(nodes, |children| Kind::And { children, closeness: Closeness::CHAIN, form: AndForm::Phrase })
     }
 
     fn synonyms(&mut self, word: &[u8]) -> Result<Vec<Node>, QueryError> {
@@ -177,14 +182,31 @@ impl Parser<'_> {
         term: &[u8],
         pattern: impl Fn(Vec<u8>, [bool; 2]) -> Pattern,
     ) -> Result<Node, QueryError> {
-        let pieces = self.pieces_of_term(term, self.stemmer.language())?;
-        let node = |(at, piece): (usize, &Piece)| match pattern(piece.word.clone(), [at == 0, at + 1 == pieces.len()]) {
-            Pattern::Exact(word) if self.stop_words.contains(&word) => None,
-            Pattern::Exact(word) => any_of(
-                [self.exact_word(word)].into_iter().chain(self.all_parts(piece.needed_parts(pieces[..at].last()))),
-            ),
-            pattern => Some(Kind::Words { pattern, fields: self.fields }.into()),
+        self.pieces_of_term(term, self.stemmer.language()).map(|pieces| self.patterns_of(&pieces, pattern))
+    }
+
+    /// Returns the node for the text of `w'…'`. Its signs `*` and `?` count as letters of the word beside them.
+    pub fn wildcard(&mut self, text: &[u8]) -> Result<Node, QueryError> {
+        let (pieces, form) = (self.pieces_of_term(text, Language::default())?, self.word_form());
+        Ok(self.patterns_of(&pieces, |word, place| {
+            match place == [true; 2] || word.iter().any(|it| b"*?".contains(it)) {
+                true => Pattern::wildcard(&word, form),
+                false => Pattern::Exact(form(&word)),
+            }
+        }))
+    }
+
+    fn patterns_of(&self, pieces: &[Piece], pattern: impl Fn(Vec<u8>, [bool; 2]) -> Pattern) -> Node {
+        let node = |(at, piece): (usize, &Piece)| {
+            let parts = || self.all_parts(piece.needed_parts(pieces[..at].last()));
+            let words = |pattern| Node::from(Kind::Words { pattern, fields: self.fields });
+            match pattern(piece.word.clone(), [at == 0, at + 1 == pieces.len()]) {
+                Pattern::Exact(word) if self.stop_words.contains(&word) => None,
+                Pattern::Exact(word) => any_of([self.exact_word(word)].into_iter().chain(parts())),
+                pattern @ Pattern::Fuzzy(..) => Some(words(pattern)),
+                pattern => any_of([words(pattern)].into_iter().chain(parts())),
+            }
         };
-        Ok(all_of(pieces.iter().enumerate().filter_map(node).collect()).unwrap_or(Kind::Nothing.into()))
+        all_of(pieces.iter().enumerate().filter_map(node).collect()).unwrap_or(Kind::Nothing.into())
     }
 }

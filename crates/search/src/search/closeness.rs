@@ -33,7 +33,11 @@ pub fn retain_close<'s>(
 ) -> Result<(), QueryError> {
     let (mut kept, mut of_children) = (Vec::new(), vec![Vec::new(); children.len()]);
     let (meter, slop) = (&selector.context.meter, closeness.slop.unwrap_or(u32::MAX).into());
-    let are_close = if closeness.is_in_order { are_in_order } else { are_near };
+    let are_close = match closeness {
+        Closeness { is_chain: true, .. } => are_chained,
+        Closeness { is_in_order: true, .. } => are_in_order,
+        Closeness { .. } => are_near,
+    };
     for documents in found.list().chunks(DOCUMENTS_PER_ROUND) {
         let mut room = POSITIONS_MAX;
         for (child, occurrences) in children.iter().zip(&mut of_children) {
@@ -129,6 +133,20 @@ fn are_in_order(lists: &mut [&[Occurrence]], slop: u64, meter: &Meter<'_>) -> Re
         }
     }
     Ok(false)
+}
+
+/// Returns true if each list has the position that was chosen from the list before, or the next position.
+fn are_chained(lists: &mut [&[Occurrence]], _: u64, meter: &Meter<'_>) -> Result<bool, QueryError> {
+    let mut reached: Vec<u32> = lists[0].iter().map(|one| one.position).collect();
+    for list in &lists[1..] {
+        meter.spend(list.len())?;
+        let follows = |position: &u32| {
+            let before = &reached[..reached.partition_point(|other| other <= position)];
+            before.last().is_some_and(|last| position - last <= 1)
+        };
+        reached = list.iter().map(|one| one.position).filter(follows).collect();
+    }
+    Ok(!reached.is_empty())
 }
 
 /// Returns true if one position from each list fits into a window with at most `slop` other words. As in Redis, some

@@ -122,7 +122,7 @@ impl Step<'_> {
         for child in std::mem::take(children) {
             match child {
                 Step { kind: StepKind::Or(inner), weight: 1.0 } if is_union => children.extend(inner),
-                Step { kind: StepKind::And(inner, Closeness { slop: None, is_in_order: false }), weight: 1.0 }
+                Step { kind: StepKind::And(inner, Closeness { slop: None, is_in_order: false, .. }), weight: 1.0 }
                     if !is_union =>
                 {
                     children.extend(inner)

@@ -16,7 +16,7 @@ pub use self::language::{
 };
 pub use self::pattern::{Pattern, WildcardPart};
 pub use self::stop_words::StopWords;
-pub use self::words::{Role, Token, escape, for_each_token};
+pub use self::words::{Role, Token, escape, for_each_token, may_have_other_spelling, spelling_in};
 
 /// Returns true if an ASCII byte ends a word, unless a backslash is before it.
 ///

@@ -8,7 +8,7 @@ use std::ops::Range;
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup, Script, WordBreak};
 
-use super::forms::{first_character, fold};
+use super::forms::{first_character, fold, lower_case};
 use super::{Language, chinese, is_separator, unescape};
 
 const ZERO_WIDTH_JOINER: char = '\u{200d}';
@@ -147,6 +147,22 @@ fn first_word(text: &[u8]) -> (Class, usize) {
         (end, is_after_escape, is_after_joiner) = (next_end, is_escape, character == Some(ZERO_WIDTH_JOINER));
     }
     (word.expect("the text is not empty"), end)
+}
+
+/// Returns a folded word as a text spells it, in lower case. For example, `grösse` can be `größe`.
+pub fn spelling_in(text: &[u8], word: &[u8]) -> Option<Vec<u8>> {
+    let mut found = None;
+    for_each_token(text, Language::default(), &mut Vec::new(), |token| {
+        if found.is_none() && token.term == word {
+            found = Some(lower_case(&unescape(&text[token.place], |_| true), &mut Vec::new()).to_vec());
+        }
+    });
+    found
+}
+
+/// Returns false if the folded word is spelled like this in each text.
+pub fn may_have_other_spelling(word: &[u8]) -> bool {
+    memchr::memmem::find(word, b"ss").is_some() || !word.is_ascii()
 }
 
 /// Returns a text in which each ASCII separator is a part of its word.
