@@ -819,7 +819,9 @@ mod tests {
             ("INFO", usual),
             ("INFO default", usual),
             ("INFO ALL", all),
-            ("INFO everything", all),
+            ("INFO everything", &all.replace("Modules", "Modules Search")),
+            ("INFO modules", "Modules Search"),
+            ("INFO search", "Search"),
             ("INFO keyspace server CLIENTS", "Server Clients Keyspace"),
             (
                 "INFO commandstats default",
