@@ -54,6 +54,11 @@ impl<'a> Document<'a> {
         }
     }
 
+    /// Returns the value of a hash field, or the JSON text of all values of a path.
+    pub fn all_text(self, identifier: &[u8]) -> Option<Vec<u8>> {
+        self.value(identifier, true)?
+    }
+
     /// Calls `visit` with the value that has the vectors of a field, unless a hash lacks it.
     pub fn visit_original(self, field: &Field, visit: &mut dyn FnMut(Original<'_>)) {
         match self {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_search::{
-    Decoder, Definitions, Dictionary, Encoder, FieldKind, NamedDefinition, SearchOptions, Word, fold,
+    Decoder, Definitions, Dictionary, Encoder, FieldKind, Language, NamedDefinition, SearchOptions, Word, fold,
     may_have_other_spelling, spelling_in,
 };
 
@@ -22,6 +22,7 @@ pub(super) struct SpellCheck<'a> {
     /// All documents.
     pub selection: Selection<'a>,
     text: &'a [u8],
+    language: Language,
     words: Vec<Word>,
     distance: usize,
     /// The names of dictionaries with further suggestions, and of those with correct words.
@@ -61,7 +62,15 @@ impl<'a> SpellCheck<'a> {
         selection.reads_values = true;
         included.sort_unstable();
         included.dedup();
-        Ok(SpellCheck { selection, text: args[2], words, distance: distance as usize, included, excluded })
+        Ok(SpellCheck {
+            selection,
+            text: args[2],
+            language: index.definition.language,
+            words,
+            distance: distance as usize,
+            included,
+            excluded,
+        })
     }
 
     pub fn collect(&self, scan: &Scan<'_>, access: &mut SlotAccess<'_, '_>) -> Result<Spellings, Stop> {
@@ -127,7 +136,9 @@ impl<'a> SpellCheck<'a> {
                 .for_each(|other| _ = similar.entry(other.clone()).or_default());
             let mut suggestions: Vec<(Vec<u8>, u64)> = similar.into_iter().collect();
             suggestions.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-            let spelling = may_have_other_spelling(&word.text).then(|| spelling_in(self.text, &word.text)).flatten();
+            let spelling = may_have_other_spelling(&word.text)
+                .then(|| spelling_in(self.text, &word.text, self.language))
+                .flatten();
             write_suggestions(reply, spelling.as_ref().unwrap_or(&word.text), &suggestions, found.document_count);
         }
         Ok(())
@@ -146,7 +157,7 @@ fn stored_spelling(
     let Some(hit) = found.hits.first() else { return Ok(None) };
     let texts = || scan.definition().fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_)));
     scan.read_document(hit, access, Extent::Fields, |document| {
-        texts().find_map(|field| spelling_in(&document.first(&field.identifier)??, other))
+        texts().find_map(|field| spelling_in(&document.all_text(&field.identifier)?, other, scan.definition().language))
     })
 }
 

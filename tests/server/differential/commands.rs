@@ -338,6 +338,12 @@ pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool)
     if command[0].first().is_some_and(|first| first.eq_ignore_ascii_case(&b'X')) {
         command.iter_mut().flatten().filter(|byte| **byte == 0).for_each(|byte| *byte = 1);
     }
+    // Limits the TTL of RESTORE. If the expiry overflows, the oracle deletes the key; Cairn keeps it.
+    if command[0].to_ascii_uppercase().starts_with(b"RESTORE")
+        && let Some(ttl) = command.get_mut(2).filter(|ttl| *ttl == b"9223372036854775807")
+    {
+        ttl.pop();
+    }
     // Limits the index of LSET. The oracle uses only its low 32 bits, and so can change another element.
     if command[0].eq_ignore_ascii_case(b"LSET")
         && let Some(index) = command.get_mut(2)

@@ -85,10 +85,7 @@ impl<'a> Parser<'a> {
         if let Token::Affix { term, is_open_at_start, is_open_at_end } = self.lexer.token {
             let text = self.text_of(term)?;
             self.lexer.advance();
-            let affix = |word, [is_first, is_last]: [bool; 2]| {
-                Pattern::affix(word, is_open_at_start && is_first, is_open_at_end && is_last)
-            };
-            return self.patterns(&text, affix).map(Some);
+            return self.affix(&text, is_open_at_start, is_open_at_end).map(Some);
         } else if let Token::Wildcard(text) = self.lexer.token {
             let text = self.wildcard_text(text)?;
             self.lexer.advance();

@@ -185,11 +185,31 @@ impl Parser<'_> {
         self.pieces_of_term(term, self.stemmer.language()).map(|pieces| self.patterns_of(&pieces, pattern))
     }
 
+    /// Returns the node for a term with a `*` before it, after it, or on both sides.
+    pub fn affix(&mut self, term: &[u8], is_open_at_start: bool, is_open_at_end: bool) -> Result<Node, QueryError> {
+        self.patterns(term, |word, [is_first, is_last]| {
+            Pattern::affix(word, is_open_at_start && is_first, is_open_at_end && is_last)
+        })
+    }
+
     /// Returns the node for the text of `w'…'`. Its signs `*` and `?` count as letters of the word beside them.
     pub fn wildcard(&mut self, text: &[u8]) -> Result<Node, QueryError> {
-        let (pieces, form) = (self.pieces_of_term(text, Language::default())?, self.word_form());
+        let after_star = text.strip_prefix(b"*");
+        let before_star = after_star.unwrap_or(text).strip_suffix(b"*");
+        let literal = before_star.or(after_star).unwrap_or(text);
+        // Only a text without signs can be split by the dictionary.
+        if self.stemmer.language() == Language::CHINESE
+            && has_unspaced(literal)
+            && !literal.iter().any(|it| b"*?\\".contains(it))
+        {
+            return self.affix(literal, after_star.is_some(), before_star.is_some());
+        }
+        let (mut pieces, form) = (self.pieces_of_term(text, Language::default())?, self.word_form());
+        if pieces.len() > 1 {
+            pieces.retain(|piece| piece.word != b"*");
+        }
         Ok(self.patterns_of(&pieces, |word, place| {
-            match place == [true; 2] || word.iter().any(|it| b"*?".contains(it)) {
+            match place == [true; 2] && text.is_ascii() || word.iter().any(|it| b"*?".contains(it)) {
                 true => Pattern::wildcard(&word, form),
                 false => Pattern::Exact(form(&word)),
             }

@@ -150,9 +150,9 @@ fn first_word(text: &[u8]) -> (Class, usize) {
 }
 
 /// Returns a folded word as a text spells it, in lower case. For example, `grösse` can be `größe`.
-pub fn spelling_in(text: &[u8], word: &[u8]) -> Option<Vec<u8>> {
+pub fn spelling_in(text: &[u8], word: &[u8], language: Language) -> Option<Vec<u8>> {
     let mut found = None;
-    for_each_token(text, Language::default(), &mut Vec::new(), |token| {
+    for_each_token(text, language, &mut Vec::new(), |token| {
         if found.is_none() && token.term == word {
             found = Some(lower_case(&unescape(&text[token.place], |_| true), &mut Vec::new()).to_vec());
         }
