@@ -4,8 +4,9 @@
 
 use smallvec::SmallVec;
 
-use super::group::{Groups, NULL};
+use super::group::Groups;
 use super::pipeline::{Input, Pipeline};
+use super::reducers::Reducer;
 use crate::error::AggregateError as Error;
 use crate::expression::Scalar;
 use crate::meter::Meter;
@@ -107,7 +108,10 @@ pub(super) fn add_segment(
         }
         for (number, [value, order]) in inputs.iter().enumerate() {
             let reducer = groups.grouping.reductions[number].reducer;
-            if let (Column::Numbers(column), true) = (value, reducer.folds_numbers()) {
+            if reducer == Reducer::Count {
+                groups.count(number, &numbers);
+                continue;
+            } else if let (Column::Numbers(column), true) = (value, reducer.folds_numbers()) {
                 // Read all values first, so that their cache misses overlap.
                 values.clear();
                 let value_of =
@@ -118,10 +122,6 @@ pub(super) fn add_segment(
             }
             let needs_age = reducer.needs_age();
             for (&group, &document) in numbers.iter().zip(documents) {
-                if let (Column::None, false) = (value, needs_age) {
-                    groups.reduce(group, number, [NULL; 2], (0, 0))?;
-                    continue;
-                }
                 let age = if needs_age { Match::age_of(part.segment, document) } else { (0, 0) };
                 groups.reduce(group, number, [&value.value(document), &order.value(document)], age)?;
             }

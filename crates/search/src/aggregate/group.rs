@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::arrange::Row;
 use super::pipeline::Grouping;
-use super::reducers::State;
+use super::reducers::{Reducer, State};
 use super::{Age, Cell, check_memory};
 use crate::error::AggregateError as Error;
 use crate::expression::Scalar;
@@ -16,7 +16,7 @@ use crate::meter::Meter;
 use crate::number::Number;
 use crate::wire::{Decoder, Encoder};
 
-pub(super) const NULL: &Scalar<'static> = &Scalar::Null;
+const NULL: &Scalar<'static> = &Scalar::Null;
 
 type Key<'k, 'v> = SmallVec<[&'k Scalar<'v>; 4]>;
 
@@ -33,6 +33,13 @@ pub(super) struct Groups<'p> {
     table: HashTable<usize>,
     seed: u64,
     bytes: usize,
+}
+
+#[inline(always)]
+fn fold_into(groups: &mut [Group], number: usize, values: &[(usize, Number)], reducer: Reducer) {
+    for (group, value) in values {
+        reducer.add_numbers(&mut groups[*group].states[number], 1, *value, 0.0);
+    }
 }
 
 impl<'p> Groups<'p> {
@@ -95,10 +102,19 @@ impl<'p> Groups<'p> {
 
     /// Like [`Groups::reduce`] for each group and value. The reducer must fold numbers.
     pub fn fold_numbers(&mut self, number: usize, values: &[(usize, Number)]) {
-        let reducer = self.grouping.reductions[number].reducer;
-        for (group, value) in values {
-            reducer.add_numbers(&mut self.groups[*group].states[number], 1, *value, 0.0);
+        let groups = &mut self.groups[..];
+        // A loop for a known reducer needs no branch on it.
+        match self.grouping.reductions[number].reducer {
+            Reducer::Sum => fold_into(groups, number, values, Reducer::Sum),
+            Reducer::Average => fold_into(groups, number, values, Reducer::Average),
+            other => fold_into(groups, number, values, other),
         }
+    }
+
+    /// Counts one row for each of these groups. The reducer must be COUNT.
+    pub fn count(&mut self, number: usize, groups: &[usize]) {
+        let all = &mut self.groups[..];
+        groups.iter().for_each(|group| _ = Reducer::Count.add(&mut all[*group].states[number], [NULL; 2], (0, 0), 0));
     }
 
     /// Returns the number of the group with this key. Adds a missing group.
