@@ -33,7 +33,7 @@ pub struct Pool {
     late_jobs: OnceLock<Arc<LateJobs>>,
 }
 
-/// Counts a job until it has ended, also by a panic.
+/// Counts a job until it has ended or has panicked.
 struct CountedJob(Arc<AtomicUsize>);
 
 impl Drop for CountedJob {
@@ -86,7 +86,7 @@ struct LateJobs {
 
 #[derive(Default)]
 struct WaitingJobs {
-    /// Each key has the latest start, and a serial number.
+    /// The jobs by their latest start, and then by a serial number.
     jobs: BTreeMap<(u64, u64), Job>,
     added_count: u64,
     /// True while [`LateJobs::watch`] runs.
@@ -128,7 +128,7 @@ impl LateJobs {
     }
 }
 
-/// One pool for each key. So the jobs of one key never wait for those of another.
+/// A separate pool for each value of `K`. So a job never waits for the jobs of another value.
 pub struct Pools<K> {
     threads_max: usize,
     all: Mutex<BTreeMap<K, Arc<Pool>>>,

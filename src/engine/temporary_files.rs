@@ -1,4 +1,4 @@
-//! Files without a name in the data directory, for bytes that do not fit into the memory.
+//! Temporary files for bytes that do not fit into the memory. They are in the data directory, but have no name.
 
 use std::fs::File;
 use std::io::{self, Write};

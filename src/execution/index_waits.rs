@@ -1,4 +1,4 @@
-//! Keeps the work on a whole index out of the time in which a request holds all slots.
+//! Prevents a request from holding all slots while it builds or empties a whole index.
 //!
 //! A transaction or a script with a query begins only when its index is built. A long removal runs in *steps*: its
 //! request runs again and again, and other clients run in between.

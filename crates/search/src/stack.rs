@@ -1,6 +1,6 @@
 //! Lets deep queries and expressions recurse on any thread.
 
-/// The stack that each level finds. It is enough for the small functions that walk a whole tree, such as `drop`.
+/// The free stack that each level gets. It is enough for the small functions that walk a whole tree, such as `drop`.
 const FREE_BYTES: usize = 1 << 20;
 const NEW_STACK_BYTES: usize = 8 << 20;
 

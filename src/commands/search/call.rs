@@ -132,7 +132,7 @@ pub(super) struct Call {
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
     steady_ms: u64,
-    /// The number after the last word TIMEOUT. This word can also be the name of a parameter or of a field.
+    /// The number after the last argument TIMEOUT. It is a guess, because a parameter or a field can have this name.
     named_timeout_ms: Option<u64>,
 }
 
@@ -151,7 +151,7 @@ impl Arrival {
     }
 }
 
-/// The time that a query has.
+/// The time limit of a query.
 #[derive(Clone, Copy)]
 pub(super) enum TimeLimit {
     None,

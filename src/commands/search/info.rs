@@ -360,7 +360,7 @@ fn write_state(map: &mut Map<'_, '_>, state: State, sizes: &Sizes, cursors_max: 
     map.entry("percent_indexed").double(state.progress);
     map.entry("number_of_uses").unsigned(sizes.get(Figure::Queries));
     Map::write(map.entry("cursor_stats"), |map| {
-        // Only the cursors that wait for a read are known.
+        // A cursor is not counted while a client reads it. So both numbers are equal.
         map.entry("global_idle").unsigned(sizes.get(Figure::AllCursors));
         map.entry("global_total").unsigned(sizes.get(Figure::AllCursors));
         map.entry("index_capacity").unsigned(cursors_max as u64);

@@ -92,7 +92,7 @@ pub(super) fn wait_until_complete(
             SlotAccess::Waiting(_) if is_cancelled() => return Err(Stop::Interrupted),
             SlotAccess::Waiting(_) => {}
         }
-        // Otherwise the query would later need its own time to split the documents.
+        // Let the jobs split the documents first. Otherwise this work would count for the timeout of the query.
         if live.is_build_behind() || !live.refresh_next(access)? {
             std::thread::sleep(Duration::from_micros(200));
         }

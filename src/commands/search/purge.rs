@@ -1,4 +1,4 @@
-//! Removes the keys of an index together with its definition. Of a large index, most keys go earlier, in short steps.
+//! Removes the keys of an index together with its definition. A large index first loses most keys in short steps.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -31,7 +31,7 @@ const MAY_BE_OLD: ReplyError = ReplyError::new(
 /// [`may_have_keys`] reads at most this many keys, because its caller holds all slots.
 const SEARCHED_KEYS_MAX: usize = 50_000;
 
-/// The first step of a removal takes this many keys. Each further step takes one more, so that writers cannot keep up.
+/// The first step of a removal takes this many keys. Each further step takes one more, so it ends even under writes.
 const KEYS_PER_STEP: usize = 1024;
 const EXPIRY_ROUNDS_PER_STEP: usize = 16;
 

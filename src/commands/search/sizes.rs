@@ -11,7 +11,7 @@ use crate::engine::search::{LiveIndex, SlotAccess, TermCount, exchange};
 
 /// A count of the terms that takes longer is *long*. A transaction or a script gives up such a count.
 const SHORT_COUNT_MS_MAX: u64 = 5;
-/// A long count is used again, until this many times its duration have passed.
+/// The result of a long count stays valid for the duration of the count, multiplied by this factor.
 const COUNT_REUSE_FACTOR: u64 = 10;
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,4 @@
-//! Tells the labels of a command from its options.
+//! Separates the labels of a command from its options.
 //!
 //! Redis finds an option anywhere in a command, so it takes the label `retention` for the option. Here, the words after
 //! LABELS are labels. But client libraries put some options behind them. So a word is still an option if it has capital
@@ -92,7 +92,7 @@ impl<'w> WriteWords<'w> {
 /// Returns the number of names at the start of `words`, which follow SELECTED_LABELS. `keyword` is this word as the
 /// client has written it.
 ///
-/// A name such as `count` or `aggregation` ends the list only with capital letters, or with the option's arguments.
+/// A word such as `count` is a label, unless it is in capital letters or the arguments of that option follow it.
 pub(super) fn selected_count(keyword: &[u8], words: &[&[u8]]) -> usize {
     let is_number = |word: &[u8]| word.iter().all(u8::is_ascii_digit);
     let is_option = |at: &usize| {

@@ -10,7 +10,7 @@ use super::prefix_tree::PrefixTree;
 pub struct IndexSet {
     /// Sorted by name.
     all: Vec<Arc<LiveIndex>>,
-    /// Has the places in `all`.
+    /// For each prefix, the positions of its indexes in `all`.
     prefixes: PrefixTree,
     /// The indexes with SKIPINITIALSCAN.
     pub(super) skipping: Vec<Arc<LiveIndex>>,

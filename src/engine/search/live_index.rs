@@ -75,7 +75,7 @@ pub struct LiveIndex {
     pub(super) host: Arc<Host>,
 }
 
-/// The use of an index on this node. After FT.ALTER, the next index has the same.
+/// Statistics about the use of an index on this node. After FT.ALTER, the new index shares them with the old one.
 #[derive(Default)]
 pub struct Usage {
     /// For a temporary index, the steady time of the last query or new document.
@@ -87,7 +87,7 @@ pub struct Usage {
     pub job_nanos: SharedCounter,
 }
 
-/// Tells an index from a later one with its name. FT.ALTER keeps the identity.
+/// Distinguishes an index from a later one with the same name. FT.ALTER keeps the identity.
 pub struct IndexIdentity {
     pub name: Vec<u8>,
     usage: Arc<Usage>,
@@ -199,7 +199,7 @@ impl LiveIndex {
     }
 
     pub fn is_complete(&self) -> bool {
-        // In this order, because slots move from the first set to the second.
+        // Check `replaced` first. A slot moves from there to `stale`, so the other order could miss it.
         !self.host.replaced.has_any() && self.stale.count() == 0
     }
 
@@ -301,7 +301,7 @@ impl LiveIndex {
         self.stale_mark_count.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Must be called before the index reads a key with its prefix that a command has written.
+    /// Must be called for each written key with a prefix of the index, before the index reads this key.
     pub(super) fn note_write(&self, id: SlotId, db: DbRef<'_>, hasher: &KeyHasher, key: &[u8]) {
         let Some(new_keys) = &self.new_keys else { return };
         let topology = self.host.engine.upgrade().and_then(|engine| engine.cluster.topology());

@@ -1,6 +1,6 @@
-//! Finds the prefixes of a key among many. The work depends on the length of the key, and not on their number.
+//! Finds the stored prefixes with which a key begins. The time does not depend on the number of stored prefixes.
 
-/// A radix tree. Each prefix has a list of numbers.
+/// A radix tree. It maps each prefix to the numbers of the indexes that have this prefix.
 pub(super) struct PrefixTree {
     /// The first one is the root, whose label is empty.
     nodes: Vec<Node>,

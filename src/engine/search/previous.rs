@@ -28,7 +28,7 @@ impl LiveIndex {
         &self.definition().fields[previous.definition().fields.len()..]
     }
 
-    /// Keeps an index that `replaced` has answered with, if this index only adds fields to it. Closes the others.
+    /// Keeps `replaced`, or its own previous index, if this index only adds fields to it. Closes the rest.
     pub(super) fn take_over_from(&self, replaced: Arc<LiveIndex>, budget: &Arc<Budget>) {
         let previous = match replaced.previous() {
             Some(earlier) => {

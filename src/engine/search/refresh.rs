@@ -83,7 +83,7 @@ impl LiveIndex {
     pub fn refresh_next(self: &Arc<LiveIndex>, access: &mut SlotAccess<'_, '_>) -> Result<bool, SlotBusy> {
         let Some(engine) = self.host.engine.upgrade() else { return Ok(false) };
         engine.indexes.spread_replaced_slots();
-        // Other clients wait for a command, so it builds only its own index, and builds it at once.
+        // A command delays other clients. So it builds only this index, and does not wait for other builds.
         let is_command = matches!(access, SlotAccess::Command(_));
         if !self.can_refresh() || !is_command && self.waits_for_others(&engine) {
             return Ok(false);
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
         Reader { live, group, claim, has_stopped: false }
     }
 
-    /// Leaves the pass. The index has the slots in `finished`, and the keys before the cursor of one more slot.
+    /// Leaves the pass. `finished` has the slots that are completely read. `begun` is a slot that is read in part.
     fn stop(&mut self, finished: u64, begun: Option<(SlotId, u64)>) {
         if let Some(claim) = self.claim.as_mut().filter(|_| !self.has_stopped) {
             (claim.finished, claim.begun) = (finished, begun);
@@ -159,7 +159,7 @@ struct Step {
     now_ms: u64,
     /// Whether there is room, for each kind of growth that was checked.
     room: Vec<(Growth, bool)>,
-    /// The readers that have got a key, each with false if it had no room for it.
+    /// The readers that got a key in this step. The flag is false if the reader had no room for the key.
     used: Vec<(usize, bool)>,
 }
 

@@ -32,7 +32,7 @@ pub type Cell<'a> = Option<Scalar<'a>>;
 /// For a document, its id and its slot. In a later stage, the number of the row.
 type Age = (u64, u16);
 
-/// Orders the rows that are otherwise equal. It has the key of a document, which is empty in a later stage.
+/// Decides the order of equal rows. In the first stage, it has the key of the document. Later, the key is empty.
 type Origin<'k> = (&'k [u8], Age);
 
 /// Limit for the rows and groups that one stage collects.

@@ -41,7 +41,7 @@ use crate::text::TextSettings;
 
 /// A merge of several segments takes at most this part of the share of the budget.
 const MERGE_DIVISOR: usize = 4;
-/// Without pressure, a merge goes before the waiting inversions in one of this many turns.
+/// Without pressure, inversions go first. A merge goes first only once in this many turns.
 const RELAXED_TURNS_PER_MERGE: usize = 16;
 
 pub struct Index {

@@ -205,7 +205,7 @@ pub struct Word {
 }
 
 impl Word {
-    /// Returns a query for another folded word in the same fields.
+    /// Returns a query that searches the fields of this word for `word`, which must be folded.
     pub fn query_for(&self, word: &[u8]) -> Query {
         let (word, fields) = (word.to_vec(), self.fields);
         Query::of(Kind::Word { word, fields, stems: Vec::new(), stem_fields: 0, sound: None }.into())

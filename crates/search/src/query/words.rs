@@ -54,7 +54,7 @@ impl Parser<'_> {
         if self.stemmer.language() == Language::CHINESE { simplified } else { folded }
     }
 
-    /// Splits a text that has its backslashes.
+    /// Splits a text whose escapes are not removed yet.
     fn pieces(&mut self, text: &[u8], language: Language) -> Result<Vec<Piece>, QueryError> {
         let (mut pieces, mut counted) = (Vec::<Piece>::new(), Ok(()));
         for_each_token(text, language, &mut Vec::new(), |Token { term, place, role }| {
@@ -197,7 +197,7 @@ impl Parser<'_> {
         let after_star = text.strip_prefix(b"*");
         let before_star = after_star.unwrap_or(text).strip_suffix(b"*");
         let literal = before_star.or(after_star).unwrap_or(text);
-        // Only a text without signs can be split by the dictionary.
+        // The dictionary can split only a text without `*`, `?` and backslashes.
         if self.stemmer.language() == Language::CHINESE
             && has_unspaced(literal)
             && !literal.iter().any(|it| b"*?\\".contains(it))

@@ -12,7 +12,7 @@ use crate::query::{DocumentList, PATTERN_BYTES_MAX, Word};
 use crate::segment::{Inverted, Segment};
 use crate::text::Pattern;
 
-/// To sort one match takes as long as to walk this many documents in the order of their keys.
+/// Sorting one match takes as long as visiting this many documents in the order of their keys.
 const DOCUMENTS_PER_SORTED_MATCH: usize = 64;
 
 pub(crate) struct SegmentMatches<'s> {

@@ -10,9 +10,9 @@ use crate::definition::FieldKind;
 use crate::number::Number;
 use crate::segment::{FieldData, Segment, gallop};
 
-/// To compare the key of a match takes as long as to test this many documents against a bitmap.
+/// Comparing the key of one match takes as long as testing this many documents against a bitmap.
 const BITMAP_TESTS_PER_KEY: usize = 8;
-/// A walk gives up after this many times the steps that it needs if each match is wanted.
+/// Limit for the steps of a walk, as a multiple of the steps that it needs if each match is wanted.
 const WALK_FACTOR_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

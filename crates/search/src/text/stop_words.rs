@@ -7,7 +7,7 @@ use crate::definition::Definition;
 
 pub struct StopWords<'d> {
     definition: &'d Definition,
-    /// The forms that differ from the spelling in the definition.
+    /// The folded stop words, if they differ from their spelling in the definition.
     other_forms: BTreeSet<Vec<u8>>,
 }
 

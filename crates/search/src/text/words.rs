@@ -160,7 +160,7 @@ pub fn spelling_in(text: &[u8], word: &[u8], language: Language) -> Option<Vec<u
     found
 }
 
-/// Returns false if the folded word is spelled like this in each text.
+/// Returns false if no text can spell the folded word differently, apart from its case.
 pub fn may_have_other_spelling(word: &[u8]) -> bool {
     memchr::memmem::find(word, b"ss").is_some() || !word.is_ascii()
 }

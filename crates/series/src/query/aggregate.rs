@@ -169,8 +169,8 @@ impl<'a> Aggregating<'a> {
         }
     }
 
-    /// For a query in reverse, gives the `last` of the current bucket to the newer rows that lack one. Returns true if
-    /// this bucket has no number either, so that an older bucket must give it.
+    /// In a reverse query, copies the `last` of the current bucket to the newer rows that have none. Returns true if
+    /// this bucket has no number. Then these rows get the value from an older bucket.
     fn complete_newer_rows(&mut self, exit: u64) -> bool {
         let (width, mut is_awaited) = (self.accumulators.len(), false);
         for (column, accumulator) in self.accumulators.iter().enumerate() {
