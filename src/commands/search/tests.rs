@@ -274,16 +274,7 @@ fn a_timeout_while_the_values_to_sort_are_read_gives_a_part_only_on_request() {
     (1..=200).for_each(|number| _ = run(&mut server, &format!("HSET d:{number} t red")));
     assert_eq!(keys(&mut server, "red LIMIT 0 0"), ":200");
     let search = |allows_part| {
-        let call = Call {
-            settings: Settings { allows_part, ..Settings::of(&Config::default()) },
-            user_id: None,
-            key_patterns: None,
-            protocol: Protocol::Resp3,
-            reads_replicas: false,
-            touches_keys: true,
-            reply_bytes_max: usize::MAX,
-            arrival: super::call::Arrival::now(&[]),
-        };
+        let call = Call::for_test(allows_part, &[]);
         // A query calls this before it reads a key. So each key takes one millisecond.
         let is_cancelled = &|| {
             clock::SIMULATED_MS.set(Some(clock::steady_ms() + 1));

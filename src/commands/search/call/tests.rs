@@ -4,19 +4,26 @@ use super::*;
 use crate::config::Config;
 use crate::execution::testing::TestServer;
 
+impl Call {
+    /// Returns the call of a RESP3 client that has all permissions and the default settings.
+    pub fn for_test(allows_part: bool, args: &[&[u8]]) -> Call {
+        Call {
+            settings: Settings { allows_part, ..Settings::of(&Config::default()) },
+            user_id: None,
+            key_patterns: None,
+            protocol: Protocol::Resp3,
+            reads_replicas: false,
+            touches_keys: true,
+            reply_bytes_max: usize::MAX,
+            arrival: Arrival::now(args),
+        }
+    }
+}
+
 /// Runs a query as a pool does, after `wait_ms` in the queue. Calls `at_start` then.
 fn answer_after(server: &TestServer, line: &str, allows_part: bool, wait_ms: u64, at_start: impl Fn()) -> String {
     let (engine, args) = (&server.engine, line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    let call = Call {
-        settings: Settings { allows_part, ..Settings::of(&Config::default()) },
-        user_id: None,
-        key_patterns: None,
-        protocol: Protocol::Resp3,
-        reads_replicas: false,
-        touches_keys: true,
-        reply_bytes_max: usize::MAX,
-        arrival: Arrival::now(&args),
-    };
+    let call = Call::for_test(allows_part, &args);
     clock::SIMULATED_MS.set(Some(clock::steady_ms() + wait_ms));
     at_start();
     let (memory, mut bytes) = (&QueryMemory::new(engine, Role::Local), Vec::new());
