@@ -1,4 +1,4 @@
-//! Checks rules for the source code in `src/`:
+//! Checks rules for the source code of the layers:
 //! - A layer imports only itself and lower layers.
 //! - Only the layer `base` reads the clock and random numbers of the operating system.
 //! - Only the files in [`UNSAFE_FILES`] have unsafe code, and a comment says why each block is sound.
@@ -32,6 +32,9 @@ const RANKS: &[&[&str]] = &[
     &["server"],
     &["bin", "simulation"],
 ];
+
+/// The layers that are crates of their own, in `crates/`.
+const LAYER_CRATES: &[&str] = &["base", "log"];
 
 /// Names in code that reads the clock or the random numbers of the operating system.
 const TIME_AND_ENTROPY: &[&str] = &[
@@ -80,7 +83,7 @@ const FILE_LINES_MAX: usize = 900;
 const MAIN_FILE_LINES_MAX: usize = 60;
 
 struct Source {
-    /// Path in src/, with forward slashes.
+    /// Path in src/, with forward slashes. A layer that is a crate counts as a folder of src/.
     path: String,
     lines: Vec<String>,
 }
@@ -124,8 +127,19 @@ fn strip(line: &str) -> String {
     code
 }
 
+/// Returns the files of all layers.
 fn sources() -> Vec<Source> {
-    sources_in("src")
+    let mut sources = sources_in("src");
+    for layer in LAYER_CRATES {
+        let files = sources_in(&format!("crates/{layer}/src")).into_iter();
+        sources.extend(files.map(|source| Source { path: format!("{layer}/{}", source.path), ..source }));
+    }
+    sources
+}
+
+/// Returns the files of the crates that are not layers. Their paths begin in crates/.
+fn engine_sources() -> impl Iterator<Item = Source> {
+    sources_in("crates").into_iter().filter(|source| !source.layer().is_some_and(|name| LAYER_CRATES.contains(&name)))
 }
 
 fn sources_in(folder: &str) -> Vec<Source> {
@@ -268,7 +282,7 @@ fn only_base_reads_time_and_entropy() {
 #[test]
 fn unsafe_code_is_only_in_listed_files_and_has_safety_comments() {
     let mut found = Vec::new();
-    for source in sources().into_iter().chain(sources_in("crates")) {
+    for source in sources().into_iter().chain(engine_sources()) {
         let allowed = UNSAFE_FILES.iter().any(|prefix| source.path.starts_with(prefix));
         for (number, code) in source.code() {
             let words: Vec<&str> =
