@@ -118,7 +118,7 @@ pub(super) fn send_indexes_to_replicas(cx: &mut Cx<'_>) {
 
 /// `old` has the definitions that the replicas have before the change. Only Cairn in a cluster gets the versions.
 fn send_to_replicas(cx: &mut Cx<'_>, changed: &Definitions, old: &Definitions) {
-    let (engine, is_relayed) = (cx.engine(), cx.session.relay_buffer.is_some());
+    let (engine, is_relayed) = (cx.engine(), cx.session.is_from_primary());
     let mut send = |command: &[&[u8]]| {
         engine.on_newer_write(Feature::Search);
         cx.keyspace.pending_effects.add_replica_command(INDEXED_DB, command);

@@ -379,7 +379,7 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (flushed, shares_indexes) = flush_databases(cx, args, 0..databases)?;
     free_databases(cx, flushed, is_lazy);
     // Without a log, a restart would load the removed keys from the last snapshot. So a new snapshot is saved.
-    if cx.worker.effect_sink().is_none() && !cx.config().save.is_empty() && !cx.session.is_loading_file {
+    if cx.worker.effect_sink().is_none() && !cx.config().save.is_empty() && !cx.session.is_from_file() {
         let outcome = cx.engine().persistence.queue_for_client(JobKind::Save, &cx.session.handle);
         if !cx.denies_blocking() {
             cx.session.blocked_on = Some(BlockedOn::Job(outcome));

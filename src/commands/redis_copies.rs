@@ -3,19 +3,20 @@
 use cairn_json::Dialect;
 
 use super::arguments::is_word;
+use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
 use crate::execution::replication::copy_check::{before_propagation, note_failure};
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
 
 fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
-    cx.session.relay_buffer.is_some() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
+    cx.session.is_from_primary() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
 }
 
 /// Returns true if the command comes from an append-only file of Redis.
 pub(super) fn is_imported(cx: &Cx<'_>) -> bool {
-    // A rewind also sets `is_loading_file`, but its commands come from Cairn.
-    cx.session.is_loading_file && cx.session.json_dialect != Dialect::Cairn
+    // A rewind also has the origin of a file, but its commands come from Cairn.
+    matches!(cx.session.origin, Origin::File { dialect } if dialect != Dialect::Cairn)
 }
 
 /// Records a failure, which this replica or the import handles after the request.

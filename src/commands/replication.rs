@@ -99,7 +99,7 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         match option.to_ascii_lowercase().as_slice() {
             b"ack" => return handle_ack(cx, &args[1..]),
             b"getack" => {
-                if cx.session.relay_buffer.is_some() {
+                if cx.session.is_from_primary() {
                     let acknowledgement = cx.engine().replconf_ack_command();
                     cx.session.push_messages.extend(acknowledgement);
                 }

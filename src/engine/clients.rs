@@ -9,6 +9,7 @@ pub mod blocking;
 pub mod client_memory;
 mod kind;
 pub mod mailbox;
+pub mod origin;
 pub mod pause;
 pub mod registration_cleanup;
 pub mod session;

@@ -225,7 +225,7 @@ impl Admission<'_> {
             ));
         }
         let restrictions = engine.persistence.restrictions();
-        if is_refused_by_loading(restrictions, command, args) && !session.is_loading_file {
+        if is_refused_by_loading(restrictions, command, args) && !session.is_from_file() {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
         let must_obey = session.must_obey();
@@ -263,7 +263,7 @@ impl Admission<'_> {
         let mut late_log_bytes = None;
         // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
         if self.worker.config().maxmemory > 0
-            && (!session.must_obey() || session.slot_import.is_some())
+            && (!session.must_obey() || session.slot_import().is_some())
             && !self.worker.engine.scripting.busy.is_busy()
         {
             self.check_memory(purpose, session, command, args)?;
@@ -329,7 +329,7 @@ impl Admission<'_> {
         // The queue of a transaction can be older than the restriction.
         let is_frozen_write =
             restrictions & restriction::LOADING != 0 && command.has(RUNS_QUEUE) && is_write(session, command);
-        if (is_frozen_write || is_refused_by_loading(restrictions, command, args)) && !session.is_loading_file {
+        if (is_frozen_write || is_refused_by_loading(restrictions, command, args)) && !session.is_from_file() {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
         if restrictions & restriction::LOADING != 0 && self.would_show_old_owners(command) {

@@ -61,9 +61,9 @@ impl<'a> Cx<'a> {
     /// Calls `read` with the write defaults. A command from the primary gets the values of the primary.
     #[inline]
     pub fn write_defaults<R>(&self, read: impl FnOnce(&Config) -> R) -> R {
-        match self.session.relay_buffer {
-            Some(_) => self.engine().read_write_defaults_of_primary(self.config(), read),
-            None => read(self.config()),
+        match self.session.is_from_primary() {
+            true => self.engine().read_write_defaults_of_primary(self.config(), read),
+            false => read(self.config()),
         }
     }
 

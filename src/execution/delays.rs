@@ -126,7 +126,7 @@ impl BatchRunner<'_> {
     #[cold]
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {
         match kind {
-            _ if !request.has_valid_arity() || session.is_loading_file => false,
+            _ if !request.has_valid_arity() || session.is_from_file() => false,
             // The acknowledgements of a replica must arrive, or its link times out.
             PauseKind::All if session.is_connected_replica() => self.is_paused(PauseKind::Write, session, request),
             PauseKind::All => true,
@@ -158,7 +158,7 @@ impl BatchRunner<'_> {
         // While a script is busy, clients do not queue for slots, because they get a BUSY error.
         if restrictions & restriction::SLOTS_RESERVED == 0
             || restrictions & restriction::BUSY_SCRIPT != 0
-            || session.waits_for_locks
+            || session.waits_for_locks()
         {
             return None;
         }
@@ -203,7 +203,7 @@ impl BatchRunner<'_> {
         if error == redirect::KEYS_IN_FLIGHT {
             return NotRun::Delayed(self.wait_for_migration(session).unwrap_or(SLOTS_BUSY));
         }
-        if error == redirect::HANDING_OVER && !session.waits_for_locks {
+        if error == redirect::HANDING_OVER && !session.waits_for_locks() {
             return NotRun::Delayed(HANDOVER);
         }
         if error.code() == "MISCONF" && self.may_wait_for_space(session) {
@@ -214,10 +214,10 @@ impl BatchRunner<'_> {
 
     fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
         match error.code() {
-            "BUSY" => session.relay_buffer.is_some() || session.slot_import.is_some(),
+            "BUSY" => session.is_from_primary() || session.slot_import().is_some(),
             "LOADING" => self.may_wait_for_load(session),
             "READONLY" | "MASTERDOWN" => self.engine.is_becoming_primary(),
-            "CLUSTERDOWN" if !session.waits_for_locks && redirect::is_down(error) => {
+            "CLUSTERDOWN" if !session.waits_for_locks() && redirect::is_down(error) => {
                 self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true)
             }
             _ => false,
@@ -232,7 +232,7 @@ impl BatchRunner<'_> {
         let begun = session.space_wait.get().filter(|wait| wait.command_count == command_count);
         let wait = begun.unwrap_or(SpaceWait { command_count, deadline_ms: now_ms + SPACE_WAIT_MS_MAX });
         let may_wait =
-            is_full && !session.waits_for_locks && now_ms < wait.deadline_ms && self.engine.persistence.frees_space();
+            is_full && !session.waits_for_locks() && now_ms < wait.deadline_ms && self.engine.persistence.frees_space();
         session.space_wait.set(may_wait.then_some(wait));
         may_wait
     }
@@ -244,7 +244,7 @@ impl BatchRunner<'_> {
         const LOAD_WAIT_MS: u64 = 1000;
         let started_ms = self.engine.persistence.load_progress.started_ms.load(Ordering::Relaxed);
         // If the system clock jumps in either direction, the wait ends.
-        !session.waits_for_locks && self.worker.now_ms.abs_diff(started_ms) < LOAD_WAIT_MS
+        !session.waits_for_locks() && self.worker.now_ms.abs_diff(started_ms) < LOAD_WAIT_MS
     }
 }
 

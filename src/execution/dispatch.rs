@@ -26,6 +26,7 @@ use super::spec::{ADMIN, ASKS, RUNS_QUEUE};
 use super::statistics;
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientState;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::session::{CloseMode, DependentReply, ReplyMode};
 use crate::engine::command_keyspace::KeyLocation;
 use crate::engine::locks::global_lock::SharedGuard;
@@ -251,8 +252,8 @@ impl<'e> BatchRunner<'e> {
             {
                 return Some(BatchProgress { completed: index, delay_reason: Some(reason) });
             }
-            if let Some(relay) = &mut session.relay_buffer {
-                relay.open().extend_from_slice(batch.raw_bytes(index));
+            if let Origin::Primary { relay_buffer } = &mut session.origin {
+                relay_buffer.open().extend_from_slice(batch.raw_bytes(index));
             }
             let reply_start = session.output_len(out);
             match self.run_request(session, resolved, args, out, &mut shared_guard, started) {
@@ -279,8 +280,8 @@ impl<'e> BatchRunner<'e> {
                     started = ended;
                 }
                 Err(delay_reason) => {
-                    if let Some(relay) = &mut session.relay_buffer {
-                        let relay = relay.open();
+                    if let Origin::Primary { relay_buffer } = &mut session.origin {
+                        let relay = relay_buffer.open();
                         relay.truncate(relay.len() - batch.raw_bytes(index).len());
                     }
                     return Some(BatchProgress { completed: index, delay_reason: Some(delay_reason) });
@@ -309,7 +310,7 @@ impl<'e> BatchRunner<'e> {
     /// complete. A request that has failed is sent only if this server continues without it.
     #[inline]
     pub(super) fn relay_from_primary(self, session: &mut Session, bytes: &[u8]) {
-        if session.relay_buffer.is_some() {
+        if session.is_from_primary() {
             relay::after_request(self.worker, session, bytes);
         }
     }

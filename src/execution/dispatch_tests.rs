@@ -8,6 +8,7 @@ use super::testing::TestServer;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::config::choices::ProtectedAction;
+use crate::engine::clients::origin::Origin;
 use crate::engine::persistence_state::LogStatus;
 use crate::log::journal::{Journal, JournalOptions};
 use crate::log::simulated_disk::SimulatedDisk;
@@ -182,7 +183,7 @@ fn writes_of_clients_are_delayed_but_not_of_a_primary() {
     let set: [&[u8]; 3] = [b"SET", b"a", b"1"];
     let (progress, _) = server.run_batch(0, &set, &[3]);
     assert_eq!(progress, BatchProgress { completed: 0, delay_reason: Some(DelayReason::Throttle { delay_ms: 100 }) });
-    server.session(1).relay_buffer = Some(Box::default());
+    server.session(1).origin = Origin::primary();
     assert_eq!(server.run_batch(1, &set, &[3]).0, BatchProgress { completed: 1, delay_reason: None });
 }
 

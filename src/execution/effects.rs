@@ -22,12 +22,12 @@ use crate::types::features::Feature;
 pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     cx.worker.stats.dirty.add(changes);
     let is_unused = !cx.keyspace.pending_effects.are_needed() && matches!(cx.keyspace.effect, Effect::Verbatim);
-    if is_unused && cx.session.relay_buffer.is_none() { Ok(()) } else { take_and_propagate(cx, db, args, changes) }
+    if is_unused && !cx.session.is_from_primary() { Ok(()) } else { take_and_propagate(cx, db, args, changes) }
 }
 
 #[inline(never)]
 fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
-    if cx.session.relay_buffer.is_some()
+    if cx.session.is_from_primary()
         && let Some(feature) = Feature::of_command(&cx.command.full_name, args)
     {
         cx.engine().on_newer_write(feature);

@@ -138,11 +138,11 @@ impl<'e> BatchRunner<'e> {
     {
         let (busy, command) = (self.engine.scripting.busy.busy_flag(), request.command);
         let mut lock_timeout = match &cx.session.slot_reservation {
-            None if cx.session.waits_for_locks => LockTimeout::never(busy),
+            None if cx.session.waits_for_locks() => LockTimeout::never(busy),
             None => LockTimeout::for_slots(busy),
             Some(_) => LockTimeout::for_retry(busy),
         };
-        cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
+        cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks();
         // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.
         if shared_guard.is_none() && !command.has(ALLOW_BUSY) {
             *shared_guard = self.relock_shared();
@@ -193,7 +193,7 @@ impl<'e> BatchRunner<'e> {
         if let Some(bytes) = late_log_bytes.filter(|_| locked) {
             self.reserve_late(cx, bytes.get())?;
         }
-        if cx.session.relay_buffer.is_some() {
+        if cx.session.is_from_primary() {
             if relay::is_outdated(cx.session) {
                 return Err(NotRun::Delayed(SLOTS_BUSY));
             }

@@ -29,7 +29,7 @@ pub(super) fn check_command(cx: &Cx<'_>, import: &SlotImport) -> Result<(), Repl
 #[cold]
 pub fn check_progress(engine: &Engine, session: &mut Session) {
     let failures = copy_check::take_failures(session);
-    let Some(import) = &session.slot_import else { return };
+    let Some(import) = session.slot_import() else { return };
     match failures.first() {
         Some(failure) => import.close(Some(format!("On the target, {}", failure.text))),
         None => import.check_space(engine),

@@ -36,7 +36,7 @@ impl Command {
 }
 
 fn cannot_run_again(session: &Session) -> bool {
-    session.has_final_writes() || session.waits_for_locks
+    session.has_final_writes() || session.waits_for_locks()
 }
 
 /// Returns the locks for a request with [`FOLLOWS_LINKS`], unless the slots of its keys are enough.

@@ -55,14 +55,14 @@ impl<'e> BatchRunner<'e> {
     ) -> bool {
         let busy = self.engine.scripting.busy.busy_flag();
         loop {
-            if cx.session.waits_for_locks {
+            if cx.session.waits_for_locks() {
                 // A thread that holds slots must not wait for others without a limit. After the timeout, all slots are
                 // unlocked and the loop tries again.
                 *lock_timeout = LockTimeout::for_slots(busy);
             }
             match cx.keyspace.slots.lock_several(&mut slots, || lock_timeout.keep_waiting()) {
                 Ok(()) => return true,
-                Err(_) if cx.session.waits_for_locks && !busy.load(Ordering::Relaxed) => {}
+                Err(_) if cx.session.waits_for_locks() && !busy.load(Ordering::Relaxed) => {}
                 Err(slot) => {
                     cx.session.reserve_slots(&self.worker.engine).reserve_slots(slot, &slots);
                     return false;
@@ -115,7 +115,7 @@ impl<'e> BatchRunner<'e> {
         let (global_lock, busy) = (&self.engine.global_lock, self.engine.scripting.busy.busy_flag());
         let mut lock_timeout =
             match cx.session.slot_reservation.as_ref().and_then(|reservation| reservation.all_slots_ready()) {
-                _ if cx.session.waits_for_locks => LockTimeout::never(busy),
+                _ if cx.session.waits_for_locks() => LockTimeout::never(busy),
                 None => LockTimeout::for_global_lock(busy),
                 Some(false) => return false,
                 // The long commands have ended. While this thread waits for the lock, no new batch can start. So this
@@ -129,7 +129,7 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.on_expired = OnExpired::Keep;
         }
         let is_outdated = conditions() != admitted_conditions || paused_access == Some(Access::MayWrite);
-        if is_outdated && !cx.session.waits_for_locks {
+        if is_outdated && !cx.session.waits_for_locks() {
             // The role or the receivers of effects have changed since the admission, or a pause has begun. The request
             // must start again.
             *exclusive_guard = None;
@@ -159,7 +159,7 @@ impl<'e> BatchRunner<'e> {
         if self.engine.cluster.is_enabled() {
             if may_use_any_slot
                 && !cx.session.must_obey()
-                && !cx.session.waits_for_locks
+                && !cx.session.waits_for_locks()
                 && self.engine.cluster.is_handing_over()
             {
                 return Err(NotRun::Delayed(HANDOVER));
@@ -176,7 +176,7 @@ impl<'e> BatchRunner<'e> {
     /// Checks that this node of the cluster may run the request.
     #[inline]
     fn check_cluster(self, cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
-        if let Some(import) = &cx.session.slot_import {
+        if let Some(import) = cx.session.slot_import() {
             return import_checks::check_command(cx, import).map_err(NotRun::Rejected);
         }
         let is_restricted =

@@ -50,6 +50,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::moves::protocol::SyncCommand;
 use crate::cluster::topology::SlotOwner;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::clients::{ClientHandle, ClientKind, ClientState};
 use crate::engine::messages::pubsub::SubscriptionKind;
@@ -147,7 +148,7 @@ impl Connection {
         first_bytes: Vec<u8>,
     ) -> Connection {
         let mut session = Session::trusted(handle);
-        session.relay_buffer = Some(Box::default());
+        session.origin = Origin::primary();
         session.reply_mode = ReplyMode::Off;
         let engine = shared.borrow().executor.worker.engine.clone();
         let selected_db = engine.replication.role.selected_db.load(Ordering::Relaxed);
@@ -283,7 +284,7 @@ impl Connection {
             // If there is only one worker, all commands run in the order of their arrival. So first finish this input.
             // No client can see the keys of an import, so the order of its commands does not matter.
             let must_go_on =
-                self.can_run_input() && shared.executor.worker.is_single() && self.session.slot_import.is_none();
+                self.can_run_input() && shared.executor.worker.is_single() && self.session.slot_import().is_none();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
                 // Held replies end each poll after one round. So the other limits would never stop a busy client.
@@ -452,7 +453,7 @@ impl Drop for Connection {
         if self.is_link_to_primary() {
             engine.detach_link(&self.handle, self.link_end);
         }
-        if let Some(import) = self.session.slot_import.take() {
+        if let Some(import) = self.session.take_import() {
             if let Some(reason) = import.failure() {
                 self.unsent.push(&SyncCommand::Failure { name: import.name, reason }.encode());
                 // After an error, the source only lacks the reason.

@@ -28,6 +28,7 @@ use crate::cluster::moves::MoveName;
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::config::Config;
 use crate::config::choices::{JsonDialect, VersionCheck};
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::memory::expiry::ExpiryCycle;
@@ -474,13 +475,13 @@ impl<'e> Importer<'e> {
         let mut worker = Worker::detached(engine.clone(), (*config).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(handle));
-        session.is_loading_file = true;
-        session.json_dialect = match config.aof_load_json_dialect {
+        let dialect = match config.aof_load_json_dialect {
             JsonDialect::Auto => Dialect::Unknown,
             JsonDialect::Redis8 => Dialect::Redis8,
             JsonDialect::RedisStack => Dialect::Redis7,
             JsonDialect::ValkeyJson => Dialect::Valkey,
         };
+        session.origin = Origin::File { dialect };
         Importer {
             engine,
             executor: Executor::new(worker, Arc::new(CommandLookup::for_stream(&config))),
@@ -634,7 +635,7 @@ impl<'e> Importer<'e> {
             }
             RdbEvent::Aux { name, value } if let Some(dialect) = dialect_of_version(name, value) => {
                 if self.config.aof_load_json_dialect == JsonDialect::Auto {
-                    self.session.json_dialect = dialect;
+                    self.session.origin = Origin::File { dialect };
                 }
                 Ok(())
             }
@@ -732,8 +733,6 @@ impl<'e> Importer<'e> {
         }
         let mut reply = Vec::new();
         let batch = RequestBatch { arguments, request_ends: &[arguments.len()], raw: None };
-        // Nobody would retry the command later. So it waits here for the locks that it needs.
-        self.session.waits_for_locks = true;
         self.executor.run(&mut self.session, &batch, &mut reply);
         self.stats.commands += 1;
         copy_check::take_failures(&mut self.session)
@@ -773,7 +772,7 @@ impl<'e> Importer<'e> {
         }
         if failure.cause == FailureCause::OtherMeaning {
             text += ". Send BGREWRITEAOF to that server, and import its new files";
-            if self.session.json_dialect == Dialect::Unknown {
+            if matches!(self.session.origin, Origin::File { dialect: Dialect::Unknown }) {
                 text += ". For JSON, you can instead set \"aof-load-json-dialect\" to that server: redis8, redis-stack or \
                          valkey-json";
             }

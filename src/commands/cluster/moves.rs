@@ -51,7 +51,7 @@ pub fn cancelslotmigrations(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
     import_checks::check_progress(cx.engine(), cx.session);
-    let (engine, import) = (cx.engine(), cx.session.slot_import.clone());
+    let (engine, import) = (cx.engine(), cx.session.slot_import().cloned());
     match (SyncCommand::parse(&args[2..]).map_err(error), import) {
         (Ok(SyncCommand::Capabilities), _) => cx.reply.ok(),
         (Ok(SyncCommand::Establish(establish)), None) if !cx.denies_blocking() => {

@@ -51,7 +51,7 @@ pub(super) enum Propagation {
 /// records that no Redis may receive it. It records nothing for a command that comes from Redis or Valkey.
 pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
     // A replica passes on the commands of its primary, not their effects.
-    let is_relayed = cx.session.relay_buffer.is_some();
+    let is_relayed = cx.session.is_from_primary();
     if !is_relayed && cx.engine().needs_json_results() {
         return Propagation::Result;
     }
@@ -126,7 +126,7 @@ pub(super) fn after_setting(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
 /// Marks this replica as an inexact copy after a write that followed the rules of its primary. After a promotion,
 /// another replica would run this command by the rules of Cairn.
 pub(super) fn note_other_rules(cx: &Cx<'_>) {
-    if cx.session.relay_buffer.is_some() {
+    if cx.session.is_from_primary() {
         cx.engine().note_inexact_copy("a JSON write of the primary has another meaning in Cairn");
     }
 }

@@ -23,6 +23,7 @@ pub use write::{arrappend, arrinsert, arrpop, arrtrim, clear, del, numincrby, nu
 
 use crate::base::number::parse_i64;
 use crate::engine::CommandKeyspace;
+use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -53,8 +54,11 @@ fn limits(cx: &Cx<'_>) -> Limits {
         let rules = if cx.session.must_obey() { Rules::Redis } else { Rules::Corrected };
         return Limits { rules, ..Limits::CLIENT };
     }
-    let is_from_primary = cx.session.relay_buffer.is_some();
-    let dialect = if is_from_primary { cx.engine().json_dialect_of_stream() } else { cx.session.json_dialect };
+    let dialect = match cx.session.origin {
+        Origin::Primary { .. } => cx.engine().json_dialect_of_stream(),
+        Origin::File { dialect } => dialect,
+        _ => cairn_json::Dialect::Cairn,
+    };
     Limits { dialect, ..Limits::ACCEPTED }
 }
 

@@ -2,6 +2,7 @@
 
 use cairn_json::Dialect;
 
+use crate::engine::clients::origin::Origin;
 use crate::execution::testing::TestServer;
 
 /// Runs a command whose arguments are separated by spaces, and returns its reply with spaces for line ends.
@@ -124,7 +125,7 @@ fn the_effect_of_a_corrected_write_follows_the_rules_of_redis() {
 fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
     let before = r#"{"l":[1,2],"m":{"a":1,"a,b":2}}"#;
     let (mut primary, mut replica) = (TestServer::new(), TestServer::new());
-    (replica.session(0).is_loading_file, replica.session(0).json_dialect) = (true, Dialect::Redis8);
+    replica.session(0).origin = Origin::File { dialect: Dialect::Redis8 };
     run(&mut replica, &format!("JSON.SET k $ {before}"));
     for (line, after) in [
         ("JSON.DEL k $.l[0,0]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
@@ -148,7 +149,7 @@ fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
 #[test]
 fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
     let mut server = TestServer::new();
-    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Redis8);
+    server.session(0).origin = Origin::File { dialect: Dialect::Redis8 };
     for (array, operand, differs) in [
         ("[0.5,1.5]", "0.1", true),
         ("[0.5,1.5]", "4096", true),
@@ -172,7 +173,7 @@ fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
 #[test]
 fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
     let mut server = TestServer::new();
-    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Redis7);
+    server.session(0).origin = Origin::File { dialect: Dialect::Redis7 };
     run(&mut server, &format!("JSON.SET k $ [{}]", [r#"{"n":1}"#; 11].join(",")));
     for (path, differs) in [("$[*].n", false), ("$[0:10]", false), ("$[2,10]", false), ("$[1,10]", true)] {
         assert_eq!(run(&mut server, &format!("JSON.SET k {path} 0")).contains("another meaning"), differs, "{path}");
@@ -183,7 +184,7 @@ fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
 fn writes_of_other_servers_keep_their_meaning_or_fail() {
     for dialect in [Dialect::Redis7, Dialect::Valkey] {
         let mut server = TestServer::new();
-        (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, dialect);
+        server.session(0).origin = Origin::File { dialect };
         run(&mut server, r#"JSON.SET k $ {"list":[{"n":1},{"n":2},{}],"map":{"a":{"n":1}}}"#);
         assert_eq!(run(&mut server, "JSON.NUMINCRBY k $.list[?(@.n>1)].n 1"), "$3 [3]");
         assert!(run(&mut server, "JSON.DEL k $.map[?(@.n==1)]").contains("another meaning"));
@@ -205,7 +206,7 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
 fn the_triples_of_one_key_find_their_places_in_the_old_document() {
     for dialect in [Dialect::Redis8, Dialect::Valkey] {
         let mut server = TestServer::new();
-        (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, dialect);
+        server.session(0).origin = Origin::File { dialect };
         for (triples, expected, is_same_in_valkey) in [
             ("k $.z 1 k $.l[0] 7", r#"{"a":{"x":1},"l":[7,2],"z":1}"#, true),
             ("k $.z 1 k $.z 2", r#"{"a":{"x":1},"l":[1,2],"z":1}"#, false),
@@ -227,7 +228,7 @@ fn the_triples_of_one_key_find_their_places_in_the_old_document() {
 #[test]
 fn a_file_of_an_unknown_server_cannot_empty_the_root() {
     let mut server = TestServer::new();
-    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Unknown);
+    server.session(0).origin = Origin::File { dialect: Dialect::Unknown };
     run(&mut server, "JSON.SET k $ [1,2]");
     assert_eq!(run(&mut server, "JSON.DEL k $[0]"), ":1");
     assert!(run(&mut server, "JSON.DEL k $[0]").contains("another meaning"));

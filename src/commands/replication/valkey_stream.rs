@@ -6,14 +6,9 @@ use crate::commands::cluster;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
-/// Returns true if the command is part of the replication stream.
-fn is_from_primary(cx: &Cx<'_>) -> bool {
-    cx.session.relay_buffer.is_some()
-}
-
 /// CLUSTER SETSLOT. A replica remembers the open slots, so that it can continue their move after a failover.
 pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if !is_from_primary(cx) {
+    if !cx.session.is_from_primary() {
         return cluster::setslot(cx, args);
     }
     let (slot, change) = cluster::parse_slot_change(cluster::split_timeout(args).0)?;
@@ -26,7 +21,7 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// Only the replica with this id starts a failover.
 pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let id = match args {
-        [_, _, _, option, id] if is_from_primary(cx) && option.eq_ignore_ascii_case(b"replicaid") => *id,
+        [_, _, _, option, id] if cx.session.is_from_primary() && option.eq_ignore_ascii_case(b"replicaid") => *id,
         _ => return cluster::failover(cx, args),
     };
     let result = cx.engine().administer_cluster(|state| match state.myself().id.as_bytes() == id {
@@ -41,7 +36,7 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// CLUSTER SYNCSLOTS reports the progress of a slot migration of Valkey or Redis 8. Normal replicated commands add and
 /// remove its keys. A replica only notes which slots its primary imports.
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if !is_from_primary(cx) {
+    if !cx.session.is_from_primary() {
         return cluster::syncslots(cx, args);
     }
     if let Some(notice) = ImportNotice::parse(&args[2..]) {
@@ -63,7 +58,7 @@ mod tests {
         for line in lines {
             assert!(server.run(line).starts_with("-ERR"), "{line}");
         }
-        server.session(0).relay_buffer = Some(Box::default());
+        server.session(0).origin = crate::engine::clients::origin::Origin::primary();
         for line in lines {
             assert_eq!(server.run(line), "+OK\r\n", "{line}");
         }

@@ -138,7 +138,7 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, keys: &[Vec<u8>]) {
 ///
 /// Call this before a drop is propagated. In a cluster, Redis gets each change as a drop and a new definition.
 pub(super) fn protect_kept_keys<'n>(cx: &mut Cx<'_>, names: impl Iterator<Item = &'n ItemName>, purged: &[Vec<u8>]) {
-    if cx.session.relay_buffer.is_none() && !cx.keyspace.pending_effects.are_replicated() {
+    if !cx.session.is_from_primary() && !cx.keyspace.pending_effects.are_replicated() {
         return;
     }
     let (engine, purged) = (cx.engine(), LazyCell::new(|| purged.iter().collect::<HashSet<_>>()));

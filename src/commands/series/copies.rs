@@ -11,7 +11,7 @@ use crate::resp::ReplyError;
 
 /// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote.
 pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
-    cx.session.relay_buffer.is_some() || (is_imported(cx) && !cx.session.in_script)
+    cx.session.is_from_primary() || (is_imported(cx) && !cx.session.in_script)
 }
 
 /// Returns the reply for an error of a write. If an [accepted](is_accepted) write fails here, the server that accepted
@@ -33,7 +33,7 @@ pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
 /// Handles an error inside the reply of TS.MADD. A primary sends only accepted samples, and a file has only these.
 pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
     // Unlike `is_accepted`, this includes a rewind.
-    if cx.session.relay_buffer.is_some() || (cx.session.is_loading_file && !cx.session.in_script) {
+    if cx.session.is_from_primary() || (cx.session.is_from_file() && !cx.session.in_script) {
         report(cx, error);
     }
 }

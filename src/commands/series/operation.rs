@@ -203,7 +203,7 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 fn finish_own_write(cx: &mut Cx<'_>) {
-    if cx.keyspace.pending_effects.are_replicated() || cx.session.relay_buffer.is_some() {
+    if cx.keyspace.pending_effects.are_replicated() || cx.session.is_from_primary() {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
     cx.reply.ok();

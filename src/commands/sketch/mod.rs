@@ -160,7 +160,7 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(Error::Invalid.into()),
     };
     load(cx, args[1], &args[3..])?;
-    if cx.keyspace.pending_effects.are_replicated() || cx.session.relay_buffer.is_some() {
+    if cx.keyspace.pending_effects.are_replicated() || cx.session.is_from_primary() {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
     cx.reply.ok();

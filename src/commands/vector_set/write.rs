@@ -190,7 +190,7 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(INVALID);
     }
     cx.engine().begin_newer_write(Feature::VectorSets, cx.session)?;
-    if cx.keyspace.pending_effects.are_replicated() || cx.session.relay_buffer.is_some() {
+    if cx.keyspace.pending_effects.are_replicated() || cx.session.is_from_primary() {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
     if let Some(old) = changes.creation.as_ref().and_then(|_| cx.keyspace.remove(key)) {

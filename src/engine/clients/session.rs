@@ -6,21 +6,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_json::Dialect;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attachments::Attachments;
 use super::blocking::BlockedClient;
 use super::mailbox::MessageBuffer;
+use super::origin::Origin;
 use super::registration_cleanup::KeyRegistration;
 use super::{ClientHandle, ClientKind, WatchSummary, flag};
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
-use crate::base::pieces::Pieces;
 use crate::base::zero_copy::LendableBuffer;
 use crate::engine::cluster::slot_change::SlotChangeWait;
-use crate::engine::cluster::slot_imports::SlotImport;
 use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::messages::pubsub::Subscriptions;
 use crate::engine::messages::tracking::ClientTracking;
@@ -147,6 +145,7 @@ pub struct WatchedKey {
 
 pub struct Session {
     pub handle: Arc<ClientHandle>,
+    pub origin: Origin,
     pub db: DbIndex,
     pub protocol: Protocol,
     /// True if the client has logged in, or if no login was needed when it connected.
@@ -189,16 +188,6 @@ pub struct Session {
     pub tracking: Option<Box<ClientTracking>>,
     /// Output that is sent even if replies are switched off.
     pub push_messages: Vec<u8>,
-    /// The commands come from a file that is being loaded. They are allowed while the server is loading, and when
-    /// memory is full.
-    pub is_loading_file: bool,
-    /// The dialect of the JSON writes in the file that is being loaded.
-    pub json_dialect: Dialect,
-    /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
-    /// transaction is complete. `Some` only if the client is the primary.
-    pub relay_buffer: Option<Box<Pieces>>,
-    /// Set if the client is the source of an atomic move.
-    pub slot_import: Option<Arc<SlotImport>>,
     /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.
     pub failures: Vec<CommandFailure>,
     /// The keys with an imported write whose result can differ from that in Redis.
@@ -213,8 +202,6 @@ pub struct Session {
     pub(crate) space_wait: Cell<Option<SpaceWait>>,
     /// The client's positions in the queues for slots, while long commands block its next request.
     pub slot_reservation: Option<Box<SlotReservation>>,
-    /// True if commands wait for locks without a time limit. Used for commands that cannot be retried later.
-    pub waits_for_locks: bool,
     /// True if the client has ever published a message.
     pub has_published: bool,
     /// True if requests of other clients may have arrived before the last input, and may not have run yet.
@@ -282,6 +269,7 @@ impl Session {
     pub fn trusted(handle: Arc<ClientHandle>) -> Session {
         Session {
             handle,
+            origin: Origin::Client,
             db: 0,
             protocol: Protocol::Resp2,
             authenticated: true,
@@ -306,10 +294,6 @@ impl Session {
             replica: None,
             tracking: None,
             push_messages: Vec::new(),
-            is_loading_file: false,
-            json_dialect: Dialect::default(),
-            relay_buffer: None,
-            slot_import: None,
             failures: Vec::new(),
             differing_keys: BTreeSet::new(),
             lacks_database: false,
@@ -318,7 +302,6 @@ impl Session {
             throttled: false,
             space_wait: Cell::new(None),
             slot_reservation: None,
-            waits_for_locks: false,
             has_published: false,
             may_overtake: false,
             has_writes_in_exec: false,
@@ -360,32 +343,9 @@ impl Session {
         if db < database_count { self.select(db) } else { self.lacks_database = true }
     }
 
-    /// Returns true if the commands come from a file, from the primary or from the source of an atomic move. Such
-    /// commands run without checks, because they were already accepted before.
-    pub fn must_obey(&self) -> bool {
-        self.has_final_writes() || self.slot_import.is_some()
-    }
-
-    /// Returns true if the commands come from a file or from the primary. Unlike a move, these cannot be called off.
-    pub fn has_final_writes(&self) -> bool {
-        self.is_loading_file || self.relay_buffer.is_some()
-    }
-
-    /// Returns true if a transaction or script is undone after the disk has refused one of its writes. An import or a
-    /// move needs no undo, because it fails as a whole.
-    pub fn undoes_refused_writes(&self) -> bool {
-        !self.is_loading_file && self.slot_import.is_none()
-    }
-
     /// Returns true if the client is a replica that receives the stream or waits for it.
     pub fn is_connected_replica(&self) -> bool {
         self.replica.is_some() && self.handle.kind() == ClientKind::Replica
-    }
-
-    /// Makes the client the source of an atomic move.
-    pub fn begin_import(&mut self, import: Arc<SlotImport>) {
-        self.handle.become_link(ClientKind::MoveSource);
-        (self.slot_import, self.reply_mode) = (Some(import), ReplyMode::Off);
     }
 
     pub fn set_reads_replicas(&mut self, is_on: bool) {

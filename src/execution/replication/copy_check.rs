@@ -147,7 +147,9 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
 /// connection.
 #[cold]
 pub fn note_protocol_error(worker: &Worker, session: &Session, error: &[u8]) {
-    if let Some(generation) = session.relay_buffer.as_ref().and_then(|_| link_generation(&worker.engine, session)) {
+    if session.is_from_primary()
+        && let Some(generation) = link_generation(&worker.engine, session)
+    {
         let text = format!("the replication stream cannot be read: {}", quote(error));
         tracing::warn!("Closing the link to the primary for now, because {text}");
         worker.engine.replication.role.set_fault(generation, LinkFault::Retrying(text));

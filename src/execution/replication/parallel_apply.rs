@@ -66,7 +66,7 @@ impl ParallelApplier {
     /// Applies the run at the start of `input`, if there is one. `session` belongs to the primary, and `input` begins
     /// with its next request. The caller holds no lock, and always passes the same executor.
     pub fn apply(&mut self, executor: &mut Executor, session: &mut Session, input: &[u8]) -> ApplyProgress {
-        assert!(session.relay_buffer.is_some(), "only the stream of a primary has runs");
+        assert!(session.is_from_primary(), "only the stream of a primary has runs");
         let engine = executor.worker.engine.clone();
         executor.worker.refresh();
         if !run_conditions(&executor.worker, session).allow_run() {

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use super::copy_check;
 use crate::base::number::parse_i64;
 use crate::engine::clients::flag;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::session::{CloseMode, QueuedCommand};
 use crate::engine::{Engine, Session, Worker, temporary_files};
 use crate::execution::queue;
@@ -28,7 +29,7 @@ pub(in crate::execution) fn is_outdated(session: &Session) -> bool {
 #[inline(never)]
 pub(in crate::execution) fn before_request(worker: &Worker, session: &Session, command: &Command) {
     let stream = &worker.engine.feeds.replication_stream;
-    let Some(request) = session.relay_buffer.as_ref().filter(|_| stream.is_stored()) else { return };
+    let (Origin::Primary { relay_buffer: request }, true) = (&session.origin, stream.is_stored()) else { return };
     let transaction = session.transaction.as_ref().filter(|_| command.has(RUNS_QUEUE));
     let selected = transaction.and_then(|transaction| transaction.queue.iter().rev().find_map(selected_database));
     stream.stage(worker.index, request.iter(), selected.unwrap_or(session.stream_db()));
@@ -51,7 +52,7 @@ pub(in crate::execution) fn after_request(worker: &Worker, session: &mut Session
         copy_check::handle_failures_on_replica(worker, session);
     }
     let (engine, stream_db) = (&worker.engine, session.stream_db());
-    let Some(requests) = &mut session.relay_buffer else { return };
+    let Origin::Primary { relay_buffer: requests } = &mut session.origin else { return };
     requests.open().extend_from_slice(bytes);
     if session.transaction.is_some() || session.close_mode != CloseMode::KeepOpen || requests.is_empty() {
         requests.close_if_full(|piece| temporary_files::store_effects(piece, &engine.memory.budget));

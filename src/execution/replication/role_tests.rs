@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::engine::Engine;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::pause::PauseKind;
 use crate::engine::propagation::effect::EffectSink;
 use crate::execution::testing::TestServer;
@@ -195,7 +196,7 @@ fn a_write_to_all_slots_waits_for_a_pause_that_began_after_its_admission() {
 fn a_read_of_all_slots_keeps_expired_keys_if_a_pause_begins_while_it_waits_for_its_lock() {
     let mut server = TestServer::new();
     server.insert_expired(0, "old");
-    server.session(0).waits_for_locks = true;
+    server.session(0).origin = Origin::WaitingClient;
     let (engine, locked) = (server.engine.clone(), std::sync::Barrier::new(2));
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -94,7 +94,7 @@ impl Connection {
     }
 
     fn after_run(&mut self, cx: &Context<'_>, shared: &WorkerShared, result: &RunResult) {
-        if self.session.slot_import.is_some() {
+        if self.session.slot_import().is_some() {
             import_checks::check_progress(&shared.executor.worker.engine, &mut self.session);
         }
         self.needed = result.needed;
@@ -124,7 +124,7 @@ impl Connection {
         output.clear();
         self.session.accepts_attachments = true;
         let mut request_count = 0;
-        let (mut consumed, import_began) = (0, self.session.slot_import.as_ref().map(|_| clock::raw_ticks()));
+        let (mut consumed, import_began) = (0, self.session.slot_import().map(|_| clock::raw_ticks()));
         let result = loop {
             if self.has_too_many_replies(&executor.worker) {
                 break RunResult::stopped(consumed, Some(DelayReason::UnreadReplies));

@@ -23,6 +23,7 @@ use crate::base::slot_set::SlotSet;
 use crate::base::{clock, memory};
 use crate::engine::clients::ClientHandle;
 use crate::engine::clients::mailbox::PendingWakes;
+use crate::engine::clients::origin::Origin;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::replication::copy_check;
@@ -312,7 +313,7 @@ impl CommandRunner {
         let mut worker = Worker::detached(engine.clone(), (*engine.config.load()).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(ClientHandle::placeholder()));
-        (session.is_loading_file, session.waits_for_locks) = (true, true);
+        session.origin = Origin::File { dialect: cairn_json::Dialect::Cairn };
         let executor = Executor::new(worker, Arc::new(lookup));
         CommandRunner { executor, session, replies: Vec::new() }
     }

@@ -7,6 +7,7 @@ use super::change_history::{ChangeHistory, SlotPositions, advance_positions, slo
 use super::commands::RequestWords;
 use super::server::SimulatedServer;
 use crate::base::random::Rng;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::{EffectSink, Session, Worker};
 use crate::execution::{CommandLookup, Executor, RequestBatch};
@@ -56,7 +57,7 @@ impl WorkerClients {
             let ends: Vec<usize> = ends.collect();
             let batch = RequestBatch { arguments: &arguments, request_ends: &ends, raw: None };
             // The request is not retried later. So it waits for the locks that it needs.
-            session.waits_for_locks = true;
+            session.origin = Origin::WaitingClient;
             let progress = self.executor.run(session, &batch, &mut replies);
             assert!(progress.completed > 0, "{progress:?}");
             // Some commands reply later, for example FLUSHALL when it frees much memory. Their changes are already

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientHandle;
+use crate::engine::clients::origin::Origin;
 use crate::engine::propagation::effect::MemorySink;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{CommandKeyspace, EffectSink, ExpiryTime, Session, Worker};
@@ -70,7 +71,7 @@ impl PartRunner {
         self.worker.refresh();
         self.worker.replace_effect_sink(run.is_logged.then(|| self.collector.clone() as Arc<dyn EffectSink>));
         let mut session = Session::trusted(self.handle.clone());
-        session.relay_buffer = Some(Box::default());
+        session.origin = Origin::primary();
         let (mut arguments, mut ends) = (Vec::new(), Vec::with_capacity(BATCH_REQUESTS_MAX));
         for planned in part.chunks(BATCH_REQUESTS_MAX) {
             arguments.clear();

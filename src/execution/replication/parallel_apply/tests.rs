@@ -8,6 +8,7 @@ use crate::base::random::Rng;
 use crate::config::Config;
 use crate::config::choices::PropagationError;
 use crate::config::special_values::KeyspaceEvents;
+use crate::engine::clients::origin::Origin;
 use crate::engine::clients::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::clients::{ClientHandle, flag};
 use crate::execution::testing::TestServer;
@@ -27,7 +28,7 @@ impl Replica {
         engine.become_replica_of(PrimaryAddress { host: "primary".into(), port: 1 });
         assert!(engine.attach_link(engine.replication.role.link_target().generation, &handle));
         let mut link = Session::trusted(handle);
-        (link.relay_buffer, link.reply_mode) = (Some(Box::default()), ReplyMode::Off);
+        (link.origin, link.reply_mode) = (Origin::primary(), ReplyMode::Off);
         Replica { server, link, applier: ParallelApplier::new(3) }
     }
 
