@@ -24,7 +24,7 @@ CLUSTER_NODES ?= 100 500 1000
 # The memory limit of container-tests, and some of its scenarios. If SCENARIOS is empty, all run.
 CONTAINER_MB ?= 512
 SCENARIOS ?=
-# A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
+# A server of the release 0.4.0. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
 # A folder with modules, which have no package: rejson.so, redisearch.so, redisbloom.so and redistimeseries.so of Redis 8.8,
 # rejson-2.so (RedisJSON 2.8), redisearch-2.so (RediSearch 2.10) and valkey-json.so.
@@ -237,7 +237,7 @@ replication-suite: test-build ## Run the long replication tests of Redis's suite
 	redis-tests/run --server $(TEST_SERVER) --replication
 
 replication-peers: export CAIRN_OLD_SERVER := $(abspath $(OLD_SERVER))
-replication-peers: ## Replicate with Redis, Valkey, Sentinel and the release 3a857c1 (OLD_SERVER=...), which takes about 10 minutes
+replication-peers: ## Replicate with Redis, Valkey, Sentinel and the release 0.4.0 (OLD_SERVER=...), which takes about 10 minutes
 	@tests/setup.sh peers
 	$(STAGE) 'Replication with other servers'
 	cargo test --locked --test server peers:: -- --ignored --test-threads 1

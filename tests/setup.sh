@@ -163,7 +163,8 @@ if [[ $purpose == test ]]; then
     fi
 fi
 
-release=3a857c1
+# The commit of the release 0.4.0.
+release=f71bfc3d
 if [[ $purpose == peers && -z ${CAIRN_OLD_SERVER:-} && ! -x $work/cairn-server-$release ]]; then
     if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
         echo "The git history lacks the release $release. Run 'git fetch --unshallow', or name its server with OLD_SERVER=PATH." >&2

@@ -21,7 +21,7 @@
 //! the connection normally. After a normal close, the replica has missed no message. This second case is needed because
 //! a large process can take seconds to end after its last ping.
 //!
-//! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout. As
+//! Redis and Valkey announce nothing. So their replicas wait for the node timeout. As
 //! replicas, they have no ack socket, and are never current.
 
 use std::collections::VecDeque;
@@ -32,6 +32,7 @@ use super::node_id::NodeId;
 use super::position::ShardData;
 use super::state::ClusterState;
 use super::step::{Action, LinkId};
+use crate::types::peer::Product;
 
 /// A replica that leaves a write unacknowledged for this time is no longer current.
 pub(super) const LAG_MS_MAX: u64 = 400;
@@ -214,8 +215,10 @@ impl ClusterState {
         let has_answered = |node: &Node| {
             node.answered_ping_ms >= since_ms && node.unanswered_pings.front().is_none_or(|sent_ms| *sent_ms > since_ms)
         };
-        let is_settled = |node: &Node| node.is_cairn && has_answered(node) || node.refused_since_ms.is_some();
-        let voters = self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && node.is_cairn);
+        let is_settled =
+            |node: &Node| node.runs(Product::Cairn) && has_answered(node) || node.refused_since_ms.is_some();
+        let voters =
+            self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && node.runs(Product::Cairn));
         self.environment.now_ms <= since_ms + self.settings.node_timeout_ms
             && !self.find(&replica).is_some_and(|key| is_settled(self.node(key)))
             && voters.filter(|(_, node)| !is_settled(node)).count() >= self.majority()

@@ -21,6 +21,7 @@ use super::own_data::OwnData;
 use super::state::ClusterState;
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::takeover::Obstacle;
+use crate::types::peer::Product;
 
 /// Without `replica-acks`, a restarted replica waits this many node timeouts for a replica with a better claim.
 const BETTER_REPLICA_TIMEOUTS: u64 = 3;
@@ -275,7 +276,7 @@ impl ClusterState {
         }
         // A node of the shard that has sent nothing yet may know a newer set.
         let is_awaited = |(_, node): (NodeKey, &Node)| {
-            let is_unheard = node.shard_id == set.shard_id && node.cairn_flags.is_none() && !node.has(flag::MYSELF);
+            let is_unheard = node.shard_id == set.shard_id && node.product.is_none() && !node.has(flag::MYSELF);
             (is_unheard || pending.contains(&node.id)) && !node.is_failed() && node.refused_since_ms.is_none()
         };
         let has_enough = pending.is_empty() || stored.len() + outdated_count >= self.settings.replica_acks.max(1);
@@ -300,10 +301,10 @@ impl ClusterState {
             let may_appear = self.has_just_started() && !self.forgotten.contains_key(member);
             return if may_appear { &DataClaim::Pending } else { &DataClaim::NoPosition };
         };
-        let has_left = node.cairn_flags.is_some() && node.shard_id != set.shard_id;
+        let has_left = node.product.is_some() && node.shard_id != set.shard_id;
         match node.data_claim.as_deref() {
             Some(received) if received.set == Some(set.version) => &received.claim,
-            _ if has_left || node.lacks_in_sync_sets() => &DataClaim::NoPosition,
+            _ if has_left || node.runs_other_product() => &DataClaim::NoPosition,
             _ => &DataClaim::Pending,
         }
     }
@@ -328,7 +329,7 @@ impl ClusterState {
     /// Returns the claim for a heartbeat that carries `sets`. Returns `None` if the receiver does not need the claim.
     pub(super) fn claim_for(&self, receiver: &Node, sets: &[InSyncSet]) -> Option<DataClaim> {
         let is_wanted = self.in_sync_set(self.myself()).is_some() || !self.is_synced();
-        let is_in_shard = receiver.is_cairn && receiver.shard_id == self.myself().shard_id;
+        let is_in_shard = receiver.runs(Product::Cairn) && receiver.shard_id == self.myself().shard_id;
         (is_wanted && is_in_shard || self.shares_set_with(receiver, sets)).then(|| self.own_claim())
     }
 
@@ -339,11 +340,9 @@ impl ClusterState {
     /// Stores the claim in a heartbeat of `sender`. It replaces the previous claim of that node.
     pub(super) fn read_data_claim(&mut self, sender: NodeKey, extensions: &Extensions) {
         let (node, sets) = (self.node(sender), &extensions.in_sync_sets);
-        // An earlier version of Cairn sends sets, but no claim.
-        let missing = || self.shares_set_with(node, sets).then_some(DataClaim::NoPosition);
-        let claim = extensions.data_claim.clone().or_else(missing);
         let set = sets.iter().filter(|set| set.members.contains(&node.id)).map(|set| set.version).max();
-        self.node_mut(sender).data_claim = claim.map(|claim| Box::new(ReceivedClaim { claim, set }));
+        let claim = extensions.data_claim.clone().map(|claim| Box::new(ReceivedClaim { claim, set }));
+        self.node_mut(sender).data_claim = claim;
     }
 }
 

@@ -341,6 +341,7 @@ mod tests {
     use super::*;
     use crate::cluster::settings::Settings;
     use crate::cluster::step::{Environment, Input, PeerAddress};
+    use crate::types::peer::Product;
 
     const VOTER: &str = "1111111111111111111111111111111111111111";
     const PRIMARY: &str = "2222222222222222222222222222222222222222";
@@ -363,7 +364,7 @@ mod tests {
     fn gets_vote(voter: &mut ClusterState, id: &str, body: Body, now_ms: u64) -> bool {
         let mut header = state_of(id).header();
         header.message_flags |= message_flag::FORCE_VOTE;
-        if voter.node(voter.find(&header.sender).unwrap()).is_valkey() {
+        if voter.node(voter.find(&header.sender).unwrap()).runs(Product::Valkey) {
             header.node_flags |= flag::PRIMARY_FAILED;
         }
         header.current_epoch = voter.current_epoch + 1;
@@ -388,7 +389,7 @@ mod tests {
             let mut voter = state_of(VOTER);
             voter.step(Environment { now_ms: 1, ..Environment::default() }, Input::Tick);
             let (primary, replica) = (state_of(PRIMARY).myself().id, state_of(REPLICA).myself().id);
-            voter.node_mut(voter.find(&replica).unwrap()).set(flag::SHORT_HEADER, true);
+            voter.node_mut(voter.find(&replica).unwrap()).product = Some(Product::Valkey);
             let node = voter.node_mut(voter.find(&primary).unwrap());
             (node.data_received_ms, node.refused_since_ms) = (59_000, Some(59_500));
             node.announcement.current_replicas.extend(is_current.then_some(replica));

@@ -11,6 +11,7 @@
 use super::message::{GossipEntry, Header, message_flag};
 use super::node::{NodeKey, flag};
 use super::state::ClusterState;
+use crate::types::peer::Product;
 
 /// Time for the FAIL messages of all nodes to reach a replica that answers pings.
 const SPREAD_MS: u64 = 1000;
@@ -30,7 +31,7 @@ impl ClusterState {
     pub(super) fn note_left_primary(&mut self, replica: NodeKey, primary: NodeKey) {
         let failed_ms = self.node(primary).failed_ms;
         let node = self.node_mut(replica);
-        node.old_failure_ms = node.old_failure_ms.max(node.is_valkey().then_some(failed_ms));
+        node.old_failure_ms = node.old_failure_ms.max(node.runs(Product::Valkey).then_some(failed_ms));
     }
 
     /// Records that the flag PRIMARY_FAILED of `replica` is old, if its gossip says that its primary works. The gossip

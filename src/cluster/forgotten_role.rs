@@ -19,7 +19,7 @@ use crate::base::slot_set::SlotSet;
 
 /// Returns true if another node has sent no heartbeat yet, but is not suspected. Its role is still unknown.
 fn is_unheard(node: &Node) -> bool {
-    node.cairn_flags.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED)
+    node.product.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED)
 }
 
 impl ClusterState {
@@ -61,7 +61,7 @@ impl ClusterState {
         let may_have_writes = move |node: &Node| {
             let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
             // At its start, this node says that it is a replica. Valkey and Redis may then follow the primary that it names.
-            let is_indirect = node.cairn_flags.is_some() && node.primary.is_some_and(|key| is_member(self.node(key)));
+            let is_indirect = node.product.is_some() && node.primary.is_some_and(|key| is_member(self.node(key)));
             (node.primary == Some(self.myself) || is_indirect) && !has_gap || is_member(node) && is_unheard(node)
         };
         let nodes = self.awaits_successor().then(|| self.nodes()).into_iter().flatten();
@@ -73,8 +73,7 @@ impl ClusterState {
     pub(super) fn has_better_successor(&self, replica: &Node) -> bool {
         let progress = |node: &Node| (node.offset, node.data_claim.as_ref().and_then(|claim| claim.offset()));
         // The first heartbeats of a node have no claim.
-        let is_unknown =
-            |node: &Node| node.cairn_flags.is_none() || self.has_just_started() && progress(node) == (0, None);
+        let is_unknown = |node: &Node| node.product.is_none() || self.has_just_started() && progress(node) == (0, None);
         let is_rival = |node: &Node| node.id != replica.id && !node.has(flag::SUSPECTED | flag::FAILED);
         let mut others = self.replicas_with_later_writes().filter(|(_, node)| is_rival(node));
         others.any(|(_, other)| is_unknown(other) || progress(other) > progress(replica))
@@ -87,8 +86,7 @@ impl ClusterState {
         if replicas().any(is_unheard) {
             return None;
         }
-        let is_best =
-            |node: &&Node| node.cairn_flags.is_some() && !node.is_failed() && !self.has_better_successor(node);
+        let is_best = |node: &&Node| node.product.is_some() && !node.is_failed() && !self.has_better_successor(node);
         let remedy = match replicas().find(is_best) {
             Some(best) if best.primary != Some(self.myself) => {
                 format!("Send CLUSTER REPLICATE {} to the replica {}", self.myself().id, best.id)

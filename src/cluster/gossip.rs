@@ -4,6 +4,7 @@
 use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
+use crate::types::peer::Product;
 
 /// Minimum number of gossip entries in a heartbeat. Reports of suspected and failed nodes are additional.
 const ENTRIES_MIN: usize = 3;
@@ -21,7 +22,7 @@ impl ClusterState {
                 && !needs_report(node)
                 && (node.is_connected || node.slot_count > 0)
         };
-        let is_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
+        let is_cairn = receiver.is_some_and(|key| self.node(key).runs(Product::Cairn));
         let count = ENTRIES_MIN.max(if is_cairn { 0 } else { self.nodes.len() / ENTRIES_SHARE });
         let in_turn = self.nodes.range(self.gossip_cursor..).chain(self.nodes.range(..self.gossip_cursor));
         let mut keys: Vec<NodeKey> = in_turn.filter(is_candidate).map(|(key, _)| *key).take(count).collect();

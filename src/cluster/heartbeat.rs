@@ -14,6 +14,7 @@ use super::node::{Introduction, Node, NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
 use crate::base::key_slot::SlotId;
+use crate::types::peer::Product;
 
 /// Minimum time limit for a handshake.
 pub(super) const HANDSHAKE_MS_MIN: u64 = 1000;
@@ -177,7 +178,7 @@ impl ClusterState {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let forgotten =
             self.forgotten.iter().map(|(id, until_ms)| (*id, until_ms.saturating_sub(now_ms).div_ceil(1000)));
-        let is_to_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
+        let is_to_cairn = receiver.is_some_and(|key| self.node(key).runs(Product::Cairn));
         let mut extensions = Extensions {
             hostname: some(&myself.hostname),
             human_name: some(&myself.human_name),
@@ -193,8 +194,8 @@ impl ClusterState {
             self.add_in_sync_extensions(self.node(key), &mut extensions);
             extensions.data_claim = self.claim_for(self.node(key), &extensions.in_sync_sets);
             extensions.move_records = self.move_records_for(key);
-            // Redis 8 uses the same extension type for its secret, so it must not get the address. Only Valkey has this flag.
-            if is_to_cairn || self.node(key).has(flag::SHORT_HEADER) {
+            // Redis 8 uses the same extension type for its secret, so it must not get the address.
+            if is_to_cairn || self.node(key).runs(Product::Valkey) {
                 extensions.for_clients = myself.for_clients.clone();
             }
         }
@@ -313,8 +314,8 @@ impl ClusterState {
         if understands {
             node.set(flag::EXTENSIONS, true);
         }
-        (node.is_cairn, node.has_no_log) = (header.is_cairn, extensions.has_no_log);
-        node.cairn_flags = Some(header.cairn_flags);
+        (node.product, node.has_no_log) = (Some(header.product), extensions.has_no_log);
+        node.cairn_flags = header.cairn_flags;
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         if !is_bare(header, extensions) {
             let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
@@ -419,5 +420,5 @@ impl ClusterState {
 /// Returns true for the first message of a Cairn node after its start, which has no extensions. The node can still
 /// have names, open slots and moves.
 fn is_bare(header: &Header, extensions: &Extensions) -> bool {
-    header.is_cairn && extensions.shard_id.is_none()
+    header.product == Product::Cairn && extensions.shard_id.is_none()
 }

@@ -272,7 +272,7 @@ impl ClusterState {
     pub(super) fn count_confirmations(&mut self) {
         let is_due = self.proven_period().is_some() && !self.is_set_confirmed() && !self.has_open_vote(self.myself());
         let Some(set) = self.own_set().filter(|_| is_due) else { return };
-        let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.lacks_in_sync_sets();
+        let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.runs_other_product();
         let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();
         let majority = self.majority() - usize::from(self.myself().is_voter());
         // At one moment, a majority of the voters must have had both the set and their seats. If a replica replaces

@@ -25,6 +25,7 @@ use super::message::{Extensions, cairn_flag};
 use super::node::{Node, NodeKey};
 use super::node_id::NodeId;
 use super::state::ClusterState;
+use crate::types::peer::Product;
 
 /// Orders the sets of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +109,7 @@ impl ClusterState {
 
     /// Adds the set of this node's shard, the set of the receiver's shard and the confirmation to a heartbeat.
     pub(super) fn add_in_sync_extensions(&self, receiver: &Node, extensions: &mut Extensions) {
-        if self.in_sync_sets.is_empty() || !receiver.has_announced(cairn_flag::IN_SYNC_SETS) {
+        if self.in_sync_sets.is_empty() || !receiver.runs(Product::Cairn) {
             return;
         }
         let sets = [self.myself(), receiver].map(|node| self.newest_set(self.primary_of(node)));
@@ -130,7 +131,7 @@ impl ClusterState {
             }
         }
         let node = self.node(sender);
-        if node.is_voter() && node.lacks_in_sync_sets() {
+        if node.is_voter() && node.runs_other_product() {
             // This primary does not support in-sync sets. So it will never replace the set of the old primary.
             let outdated = self.newest_set(node).filter(|set| set.version.epoch <= node.config_epoch);
             if let Some(primary) = outdated.map(|set| set.primary) {

@@ -22,6 +22,7 @@ use super::node::{Node, NodeKey};
 use super::node_id::NodeId;
 use super::state::ClusterState;
 use super::step::LinkId;
+use crate::types::peer::Product;
 
 /// A vote whose result is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +97,7 @@ impl ClusterState {
     /// Returns `confirmed_ms` if this node needs confirmations from `voter`. Otherwise returns the time of the last
     /// ping that `voter` has answered.
     fn answered_ms(&self, voter: &Node, confirmed_ms: u64) -> u64 {
-        if self.needs_acks() && !voter.lacks_in_sync_sets() { confirmed_ms } else { voter.answered_ping_ms }
+        if self.needs_acks() && !voter.runs_other_product() { confirmed_ms } else { voter.answered_ping_ms }
     }
 
     /// Reads the answer to a ping of this node.
@@ -151,7 +152,7 @@ impl ClusterState {
     /// them when it becomes a voter.
     pub(super) fn open_vote(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
         let candidate = self.node(sender);
-        if !self.in_sync_sets.is_empty() && candidate.has_announced(cairn_flag::IN_SYNC_SETS) {
+        if !self.in_sync_sets.is_empty() && candidate.runs(Product::Cairn) {
             let extensions = Extensions {
                 in_sync_sets: self.in_sync_sets.values().cloned().collect(),
                 open_votes: self.open_votes.clone(),

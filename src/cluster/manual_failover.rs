@@ -19,6 +19,7 @@ use super::node_id::NodeId;
 use super::position::{Position, ReplicationId, ShardData};
 use super::state::ClusterState;
 use super::step::{Action, PrimaryLink};
+use crate::types::peer::Product;
 
 /// The primary and the replica give up after this time.
 const TIMEOUT_MS: u64 = 5000;
@@ -168,7 +169,7 @@ impl ClusterState {
     fn is_linked(&self, key: NodeKey) -> bool {
         let node = self.node(key);
         // Redis sends no node id, so its link can have an unknown address. It takes over only at an equal offset.
-        let may_be_unknown = !node.is_cairn && !node.is_valkey() && self.has_unknown_link();
+        let may_be_unknown = !node.runs(Product::Cairn) && !node.runs(Product::Valkey) && self.has_unknown_link();
         self.acked_offset(node).is_some() || may_be_unknown
     }
 
@@ -313,11 +314,7 @@ impl ClusterState {
     pub fn begin_handover(&mut self) -> Option<Handover> {
         let replica = self.best_candidate().filter(|_| self.has_slots_or_imports())?;
         let node = self.node(replica);
-        let request = match (node.is_cairn, node.announcement.replication_id) {
-            (true, Some(_)) => HandoverRequest::Bus,
-            (true, None) => HandoverRequest::BusAndCommand,
-            (false, _) => HandoverRequest::Command,
-        };
+        let request = if node.runs(Product::Cairn) { HandoverRequest::Bus } else { HandoverRequest::Command };
         let handover = Handover { replica: node.id, address: self.replication_address(node), request };
         if !self.manual_failover.pauses_writes() {
             self.offer_handover(replica);
@@ -350,8 +347,6 @@ pub struct Handover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandoverRequest {
     Bus,
-    /// The replica may be an earlier version of Cairn, which ignores the request on the bus.
-    BusAndCommand,
     /// The replica is Redis or Valkey.
     Command,
 }

@@ -12,6 +12,7 @@ use super::node_id::NodeId;
 use super::position::ReplicationId;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::types::peer::Product;
 
 /// Bits of [`Header::message_flags`].
 pub mod message_flag {
@@ -23,10 +24,10 @@ pub mod message_flag {
     pub const EXTENSIONS: u8 = 4;
 }
 
-/// Bits of [`Header::cairn_flags`]. Redis, Valkey and earlier versions of Cairn send none, and ignore them.
+/// Bits of [`Header::cairn_flags`]. Redis and Valkey send none, and ignore them.
 pub mod cairn_flag {
-    /// The sender follows the rules of `in_sync_set`.
-    pub const IN_SYNC_SETS: u8 = 1;
+    /// Each node sends these bits. Without them, Cairn 0.4 sends it no in-sync sets and no records of moves.
+    pub const ALWAYS: u8 = 1 | 32;
     /// The sender still counts votes.
     pub const ASKS_FOR_VOTES: u8 = 2;
     /// The sender cannot win its election without the vote of its primary.
@@ -35,8 +36,6 @@ pub mod cairn_flag {
     pub const LACKS_WRITES: u8 = 8;
     /// A majority has confirmed the in-sync set of the sender.
     pub const SET_CONFIRMED: u8 = 16;
-    /// The sender keeps records of atomic moves, and answers questions about them.
-    pub const MOVE_RECORDS: u8 = 32;
     /// The sender is a replica that cannot take over now.
     pub const DECLINES_TAKEOVER: u8 = 128;
 }
@@ -60,8 +59,7 @@ pub struct Header {
     pub node_flags: u16,
     pub cluster_is_ok: bool,
     pub message_flags: u8,
-    /// The sender is Cairn, which understands short heartbeats.
-    pub is_cairn: bool,
+    pub product: Product,
     /// Bits of [`cairn_flag`].
     pub cairn_flags: u8,
 }
@@ -104,7 +102,7 @@ pub struct Extensions {
     pub announcement: Announcement,
     /// True if the sender stops, and the receiver must replace it by a manual failover.
     pub asks_for_takeover: bool,
-    /// Only in heartbeats to nodes with [`cairn_flag::IN_SYNC_SETS`], as the next two fields.
+    /// Only in heartbeats to Cairn nodes, as the next two fields.
     pub in_sync_sets: Vec<InSyncSet>,
     pub confirmation: Option<Confirmation>,
     /// Only in the heartbeat before a vote.

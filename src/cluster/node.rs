@@ -10,6 +10,7 @@ use super::message::{Announcement, cairn_flag};
 use super::node_id::NodeId;
 use super::step::LinkId;
 use crate::base::slot_set::SlotSet;
+use crate::types::peer::Product;
 
 /// Bits of [`Node::flags`], as in messages.
 pub mod flag {
@@ -122,9 +123,10 @@ pub struct Node {
     pub announcement: Announcement,
     /// Time when `announcement` last arrived.
     pub announced_ms: u64,
-    pub is_cairn: bool,
-    /// The bits of [`cairn_flag`] in the last heartbeat of the node. `None` before its first heartbeat.
-    pub cairn_flags: Option<u8>,
+    /// `None` before the first heartbeat of the node.
+    pub product: Option<Product>,
+    /// The bits of [`cairn_flag`] in the last heartbeat of the node.
+    pub cairn_flags: u8,
     pub confirmations: Confirmations,
     pub data_claim: Option<Box<ReceivedClaim>>,
     /// True if the node has announced `appendonly no`.
@@ -176,8 +178,8 @@ impl Node {
             offset: 0,
             announcement: Announcement::default(),
             announced_ms: 0,
-            is_cairn: false,
-            cairn_flags: None,
+            product: None,
+            cairn_flags: 0,
             confirmations: Confirmations::default(),
             data_claim: None,
             has_no_log: false,
@@ -232,27 +234,23 @@ impl Node {
             && !self.has_announced(cairn_flag::DECLINES_TAKEOVER)
     }
 
-    pub fn is_valkey(&self) -> bool {
-        self.has(flag::SHORT_HEADER)
+    /// Returns true if a heartbeat of the node has shown this product.
+    pub fn runs(&self, product: Product) -> bool {
+        self.product == Some(product)
     }
 
     pub fn has_announced(&self, cairn_flag: u8) -> bool {
-        self.cairn_flags.is_some_and(|flags| flags & cairn_flag != 0)
+        self.cairn_flags & cairn_flag != 0
     }
 
-    /// Returns true if the node is known to be Redis, Valkey or a version of Cairn without `replica-acks`.
-    pub fn lacks_in_sync_sets(&self) -> bool {
-        self.cairn_flags.is_some() && !self.has_announced(cairn_flag::IN_SYNC_SETS)
+    /// Returns true if the node is known to be Redis or Valkey. These have no in-sync sets and no records of moves.
+    pub fn runs_other_product(&self) -> bool {
+        self.product.is_some_and(|product| product != Product::Cairn)
     }
 
     /// Returns true if this replica may have no data: its offset is 0, and its program does not report a loss of data.
     pub fn may_be_empty(&self) -> bool {
-        self.lacks_in_sync_sets() && self.offset == 0
-    }
-
-    /// Returns true if the node is known to be Redis, Valkey or a version of Cairn without atomic moves.
-    pub fn lacks_move_records(&self) -> bool {
-        self.cairn_flags.is_some() && !self.has_announced(cairn_flag::MOVE_RECORDS)
+        self.runs_other_product() && self.offset == 0
     }
 
     /// Records that the process of the node does not listen at its address.

@@ -11,7 +11,7 @@
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
 //!
-//! With `replica-acks`, the last line also has these variables. Redis, Valkey and earlier versions of Cairn skip them.
+//! With `replica-acks`, the last line also has these variables. Redis and Valkey skip them.
 //!
 //! ```text
 //! inSyncSet primary,shard,epoch,number[,member]...     openVote candidate,shard,epoch     lacksWrites 1

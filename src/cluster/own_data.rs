@@ -127,7 +127,7 @@ impl ClusterState {
         let members = set.into_iter().flat_map(|set| set.replicas()).filter_map(|id| self.find(&id));
         let in_sync = members.map(|key| (key, self.node(key))).filter(|(_, node)| {
             let has_left = node.shard_id != self.myself().shard_id;
-            !has_left && !node.lacks_in_sync_sets() && !node.has_announced(cairn_flag::LACKS_WRITES)
+            !has_left && !node.runs_other_product() && !node.has_announced(cairn_flag::LACKS_WRITES)
         });
         in_sync.chain(self.replicas_with_later_writes())
     }
@@ -135,7 +135,7 @@ impl ClusterState {
     /// Asks a replica with the lost writes to take over. The choice is random, because a replica may be unable to win.
     fn offer_slots(&mut self) {
         let is_ready = |node: &Node| {
-            let is_known = node.cairn_flags.is_some() && !node.may_be_empty() && node.primary == Some(self.myself);
+            let is_known = node.product.is_some() && !node.may_be_empty() && node.primary == Some(self.myself);
             is_known && node.is_connected && node.is_candidate() && !self.has_better_successor(node)
         };
         let ready: Vec<NodeKey> = self.data_holders().filter(|(_, node)| is_ready(node)).map(|(key, _)| key).collect();
@@ -143,7 +143,7 @@ impl ClusterState {
             let replica = ready[self.rng.below(ready.len() as u64) as usize];
             tracing::warn!("This primary may have lost writes. It hands over to {}.", self.node(replica).id);
             self.offer_handover(replica);
-            if self.node(replica).lacks_in_sync_sets() {
+            if self.node(replica).runs_other_product() {
                 self.actions.push(Action::ForceFailover(self.replication_address(self.node(replica))));
             }
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::message::Message;
 use super::wire::{self, InvalidMessage, PREFIX_BYTES, SHORT_SIGNATURE};
+use crate::types::peer::Product;
 
 /// Minimum length of a run of equal bytes. Shorter runs are sent again, because each run needs 4 bytes for its numbers.
 const EQUAL_BYTES_MIN: usize = 5;
@@ -26,18 +27,22 @@ const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 pub struct ShortHeartbeats {
     sent: Arc<Vec<u8>>,
     received: Vec<u8>,
-    /// True if the node at the other end understands short heartbeats.
-    is_cairn: bool,
+    /// The product of the node at the other end, according to its last message.
+    peer: Product,
 }
 
 impl ShortHeartbeats {
+    pub fn peer(&self) -> Product {
+        self.peer
+    }
+
     /// If possible, shortens a heartbeat to its difference from the previous one. Otherwise returns `message`.
     pub fn shorten(&mut self, message: &Arc<Vec<u8>>) -> Arc<Vec<u8>> {
         if !wire::is_heartbeat(message) {
             return message.clone();
         }
         let previous = std::mem::replace(&mut self.sent, message.clone());
-        match self.is_cairn && !previous.is_empty() && message.len() <= HEARTBEAT_BYTES_MAX {
+        match self.peer == Product::Cairn && !previous.is_empty() && message.len() <= HEARTBEAT_BYTES_MAX {
             true => Arc::new(difference(&previous, message)),
             false => message.clone(),
         }
@@ -52,7 +57,7 @@ impl ShortHeartbeats {
             self.received.clone_from(bytes);
         }
         let message = wire::decode(bytes)?;
-        self.is_cairn = message.header.is_cairn;
+        self.peer = message.header.product;
         Ok(message)
     }
 }

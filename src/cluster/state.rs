@@ -28,6 +28,7 @@ use super::step::{Action, Environment, LinkId};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random::Rng;
 use crate::base::slot_set::SlotSet;
+use crate::types::peer::Product;
 
 /// What a step has changed. [`ClusterState::finish`] reads it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -497,7 +498,7 @@ impl ClusterState {
             node_flags: myself.flags,
             cluster_is_ok: self.is_ok,
             message_flags: message_flag::EXTENSIONS,
-            is_cairn: true,
+            product: Product::Cairn,
             cairn_flags: self.cairn_flags(),
         }
     }
@@ -510,9 +511,6 @@ impl ClusterState {
             (cairn_flag::DECLINES_TAKEOVER, self.declines_takeover()),
             (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
         ];
-        flags
-            .iter()
-            .filter(|(_, is_set)| *is_set)
-            .fold(cairn_flag::IN_SYNC_SETS | cairn_flag::MOVE_RECORDS, |flags, (bit, _)| flags | bit)
+        flags.iter().filter(|(_, is_set)| *is_set).fold(cairn_flag::ALWAYS, |flags, (bit, _)| flags | bit)
     }
 }

@@ -4,6 +4,7 @@ use super::message::Header;
 use super::node::{Node, NodeKey};
 use super::state::ClusterState;
 use super::step::LinkId;
+use crate::types::peer::Product;
 
 impl ClusterState {
     /// Returns the other node that has replaced the primary `key`, also after several failovers.
@@ -31,7 +32,7 @@ impl ClusterState {
 
     /// Tells a primary without slots that it was replaced.
     pub(super) fn report_successor(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
-        if header.is_cairn
+        if header.product == Product::Cairn
             && header.primary.is_none()
             && let Some(successor) = self.successor_of(sender)
             && header.slots.is_empty()
@@ -44,7 +45,7 @@ impl ClusterState {
     /// its last slot only to this node.
     pub(super) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
         let node = self.node(successor);
-        if !self.has_failed_voters || !node.is_cairn || !node.is_primary() {
+        if !self.has_failed_voters || !node.runs(Product::Cairn) || !node.is_primary() {
             return;
         }
         let is_predecessor =

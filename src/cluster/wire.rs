@@ -16,7 +16,7 @@
 //! 2128  id[40] of its primary, or zeros                     48  ip[46]
 //! 2168  ip[46], zeros if it is not announced                94  u16  client port
 //! 2214  u16  number of extensions                           96  u16  bus port
-//! 2216  "cairnL" if the sender is Cairn ("cairn" without light headers), or zeros
+//! 2216  "cairnL" if the sender is Cairn, or zeros
 //! 2222  u8   flags of Cairn
 //! 2246  u16  other client port                              98  u16  flags
 //! 2248  u16  bus port                                      100  u16  other client port
@@ -35,7 +35,7 @@ use super::in_sync_votes::{Confirmation, OpenVote};
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
 use super::moves::Answer;
 use super::moves::records::{MoveRecord, RecordKind};
-use super::node::NodeAddress;
+use super::node::{NodeAddress, flag};
 use super::node_id::NodeId;
 use super::position::ReplicationId;
 use super::published::LIGHT_BYTES_MIN;
@@ -43,6 +43,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
 use crate::base::slot_set::SlotSet;
 use crate::replication::history::History;
+use crate::types::peer::Product;
 
 pub const HEADER_BYTES: usize = 2256;
 /// A receiver needs this many bytes to know the length of a message.
@@ -56,10 +57,7 @@ pub const SHORT_SIGNATURE: &[u8; 4] = b"RCsh";
 pub(super) const VERSION: u16 = 1;
 /// Redis and Valkey ignore these bytes of the header.
 const UNUSED_BYTES: usize = 30;
-const CAIRN_MARK: &[u8; 5] = b"cairn";
-/// The mark of a Cairn node that accepts the light header of the module `published`.
-const CAIRN_LIGHT_MARK: &[u8; 6] = b"cairnL";
-const MARK_OFFSET: usize = 2216;
+const CAIRN_MARK: &[u8; 6] = b"cairnL";
 const GOSSIP_BYTES: usize = 104;
 const IP_BYTES: usize = 46;
 const UPDATE_BYTES: usize = 8 + NodeId::BYTES + SlotSet::BYTES;
@@ -123,11 +121,6 @@ pub fn type_number(bytes: &[u8]) -> u16 {
     bytes.get(12..14).map_or(u16::MAX, |number| u16::from_be_bytes([number[0], number[1]]))
 }
 
-/// Returns true if a message with a full header comes from a Cairn node that accepts light headers.
-pub fn cairn_takes_light_header(bytes: &[u8]) -> bool {
-    bytes.get(MARK_OFFSET..).is_some_and(|rest| rest.starts_with(CAIRN_LIGHT_MARK))
-}
-
 /// Returns true for a ping, pong or meet.
 pub fn is_heartbeat(bytes: &[u8]) -> bool {
     type_number(bytes) <= 2
@@ -156,8 +149,8 @@ pub fn encode(message: &Message) -> Vec<u8> {
     out.extend_from_slice(header.primary.as_ref().map_or(&[0; NodeId::BYTES][..], |id| id.as_bytes()));
     put_padded(&mut out, header.address.ip.as_bytes(), IP_BYTES);
     put_u16(&mut out, extension_count as u16);
-    let mark = [&CAIRN_LIGHT_MARK[..], &[header.cairn_flags]].concat();
-    put_padded(&mut out, if header.is_cairn { &mark } else { b"" }, UNUSED_BYTES);
+    let mark = [&CAIRN_MARK[..], &[header.cairn_flags]].concat();
+    put_padded(&mut out, if header.product == Product::Cairn { &mark } else { b"" }, UNUSED_BYTES);
     put_u16(&mut out, header.address.other_port);
     put_u16(&mut out, header.address.bus_port);
     put_u16(&mut out, header.node_flags);
@@ -443,11 +436,14 @@ fn decode_fields(bytes: &[u8]) -> Option<Message> {
     let primary = fields.take(NodeId::BYTES)?;
     let primary = if primary == [0; NodeId::BYTES] { None } else { Some(NodeId::parse(primary)?) };
     let (ip, extension_count) = (fields.ip()?, fields.u16()?);
-    let mark = fields.take(UNUSED_BYTES)?;
-    let is_cairn = mark.starts_with(CAIRN_MARK);
-    let cairn_flags = mark.strip_prefix(CAIRN_LIGHT_MARK).map_or(0, |rest| rest[0]);
+    let after_mark = fields.take(UNUSED_BYTES)?.strip_prefix(CAIRN_MARK);
     let (other_port, bus_port, node_flags) = (fields.u16()?, fields.u16()?, fields.u16()?);
     let [state, message_flags, _, _] = fields.array()?;
+    let (product, cairn_flags) = match after_mark {
+        Some(rest) => (Product::Cairn, rest[0]),
+        None if node_flags & flag::SHORT_HEADER != 0 => (Product::Valkey, 0),
+        None => (Product::Unknown, 0),
+    };
     let header = Header {
         sender,
         current_epoch,
@@ -459,7 +455,7 @@ fn decode_fields(bytes: &[u8]) -> Option<Message> {
         node_flags,
         cluster_is_ok: state == 0,
         message_flags,
-        is_cairn,
+        product,
         cairn_flags,
     };
     let extension_count = if message_flags & message_flag::EXTENSIONS != 0 { extension_count } else { 0 };
@@ -603,7 +599,7 @@ mod tests {
             node_flags: 0x102,
             cluster_is_ok: false,
             message_flags: message_flag::EXTENSIONS,
-            is_cairn: true,
+            product: Product::Cairn,
             cairn_flags: 0x15,
         };
         Message { header, body }
@@ -670,7 +666,19 @@ mod tests {
         assert_eq!((bytes[23], bytes[31], bytes[34], bytes[80], bytes[2127]), (7, 5, 1, 2, 0x80));
         assert_eq!((&bytes[2168..2177], u16_at(2246), u16_at(2248)), (&b"10.0.0.1\0"[..], 7001, 17_000));
         assert_eq!((u16_at(2250), bytes[2252], bytes[2253]), (0x102, 1, 4));
-        assert!(cairn_takes_light_header(&bytes));
+        assert_eq!(&bytes[2216..2223], b"cairnL\x15");
+    }
+
+    #[test]
+    fn only_the_whole_mark_shows_a_cairn_node() {
+        let mut bytes = encode(&message(Body::VoteRequest));
+        let sender = |bytes: &[u8]| decode(bytes).map(|Message { header, .. }| (header.product, header.cairn_flags));
+        bytes[2221] = 0;
+        assert_eq!(sender(&bytes), Ok((Product::Unknown, 0)));
+        bytes[2250..2252].copy_from_slice(&flag::SHORT_HEADER.to_be_bytes());
+        assert_eq!(sender(&bytes), Ok((Product::Valkey, 0)));
+        bytes[2221] = b'L';
+        assert_eq!(sender(&bytes), Ok((Product::Cairn, 0x15)));
     }
 
     fn random_in_sync_heartbeat(rng: &mut Rng) -> Body {

@@ -354,14 +354,6 @@ mod tests {
     use crate::types::features::Feature;
 
     #[test]
-    fn the_backups_of_an_older_tool_keep_the_format_of_redis() {
-        let mut server = TestServer::new();
-        server.expect(&[("REPLCONF capa eof rdb-only 1", "+OK\r\n"), ("REPLCONF version 9.0.0", "+OK\r\n")]);
-        let dialect = server.session(0).replica.as_ref().unwrap().options.lock().rdb_content.dialect;
-        assert_eq!(dialect, RdbDialect::Redis);
-    }
-
-    #[test]
     fn replconf_stores_the_options_of_a_replica() {
         let mut server = TestServer::new();
         server.expect(&[

@@ -23,7 +23,7 @@ pub const SWITCH_OPTION: &[u8] = b"use-ack-socket";
 pub const ACCEPTED_REPLY: &[u8] = b"+OK\r\n";
 /// The error of a primary that has no link with the node id of the offer.
 pub const UNKNOWN_LINK_ERROR: &str = "ERR No replica with this node id is connected";
-/// Start of the reply of Redis, Valkey and earlier versions of Cairn.
+/// Start of the reply of Redis and Valkey.
 const UNSUPPORTED_REPLY: &[u8] = b"-ERR Unrecognized REPLCONF option";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

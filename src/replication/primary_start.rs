@@ -45,7 +45,7 @@ impl fmt::Display for ReplicaHistory {
 #[derive(Clone, Debug)]
 pub enum ReplicaData {
     Cairn(ReplicaHistory),
-    /// Redis, Valkey and earlier versions of Cairn send only the arguments of PSYNC.
+    /// Redis and Valkey send only the arguments of PSYNC.
     Position(StreamPoint),
     Unknown,
 }

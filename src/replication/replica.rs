@@ -275,8 +275,6 @@ impl Handshake {
                 let names = write_defaults::directives().map(|directive| directive.name);
                 return Ok(self.ask_for_write_defaults(&["CONFIG", "GET"].into_iter().chain(names).collect::<Vec<_>>()));
             }
-            // An older Cairn does not know the question.
-            HandshakeStep::WriteDefaults if is_error && self.json_dialect == Some(Dialect::Cairn) => {}
             HandshakeStep::WriteDefaults if is_error => self.write_defaults = Err(to_text(line)),
             HandshakeStep::WriteDefaults => {
                 let count = line.strip_prefix(b"*").and_then(parse_u64).unwrap_or(0);

@@ -13,8 +13,6 @@ use crate::types::features::{Feature, Features};
 
 /// Maximum length of the host name or IP address that a replica announces.
 const ADDRESS_BYTES_MAX: usize = 255;
-/// The version that `cairn backup` of release 2a255aec sends after `rdb-only`, if INFO has the fields of Valkey.
-const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
 /// A Cairn that has JSON documents announces this capability.
 pub const JSON_CAPABILITY: &str = "cairn-json";
@@ -121,8 +119,6 @@ impl ReplicaOptions {
                 // Cairn does not need other capabilities.
                 _ => {}
             },
-            // That tool takes this server for Valkey. Its backups must keep the format of Redis, which holds all data.
-            b"version" if self.rdb_only && !self.has_sent_port && value == VERSION_OF_OLDER_TOOL => {}
             // Only Valkey and Cairn send their version, in the numbering of Valkey.
             b"version" => {
                 let mut numbers = value.split(|byte| *byte == b'.').map(parse_i64);
@@ -142,7 +138,6 @@ impl ReplicaOptions {
                 self.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
                 self.rdb_only = true;
             }
-            // Earlier versions of Cairn send a question mark.
             b"history" => self.history = ReplicaHistory::parse(value),
             b"rdb-at" => (self.rdb_content.moment_ms, self.rdb_only) = (Some(parse_unsigned(value)?), true),
             // The stream cannot continue the data set of an earlier moment.

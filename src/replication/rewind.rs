@@ -239,7 +239,7 @@ impl DivergedSlots {
 pub struct Branch {
     pub point: StreamPoint,
     pub primary_history: History,
-    /// False for a primary of Redis, Valkey or an earlier Cairn.
+    /// False for a primary of Redis or Valkey.
     pub has_slot_copies: bool,
 }
 

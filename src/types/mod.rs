@@ -13,6 +13,7 @@ pub mod json;
 mod kind;
 mod large_key;
 mod list;
+pub mod peer;
 pub mod rdb;
 pub mod rebuild;
 pub mod redis_digest;

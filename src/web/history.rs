@@ -29,7 +29,7 @@ pub(super) async fn record(engine: Arc<Engine>) {
     }
 }
 
-/// Returns the samples of a node, in the type `Sample` of `page/types.d.ts`. Other servers and older versions have none.
+/// Returns the samples of a node, in the type `Sample` of `page/types.d.ts`. Other servers have none.
 pub(super) fn read(client: &mut Client) -> Result<Value, ToolError> {
     let text = client.text(&["INFO", "history"])?;
     Ok(info_fields(&text).filter_map(|(_, sample)| serde_json::from_str::<Value>(sample).ok()).collect())

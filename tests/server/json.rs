@@ -334,7 +334,7 @@ fn a_full_sync_brings_the_result_of_a_write_with_another_meaning() {
     assert!(replica.log().contains("another meaning"), "{}", replica.log());
 }
 
-/// Asks for a full sync with the handshake of release 2a255aec.
+/// Asks for a full sync like a Cairn that does not announce JSON.
 fn older_cairn_replica(primary: &Server) -> Client {
     let mut replica = primary.client();
     check(
@@ -346,7 +346,7 @@ fn older_cairn_replica(primary: &Server) -> Client {
 }
 
 #[test]
-fn an_older_cairn_replica_is_protected() {
+fn a_cairn_replica_gets_only_the_types_that_it_announces() {
     let primary = Server::start();
     let (mut client, mut replica) = (primary.client(), older_cairn_replica(&primary));
     wait_until("the replica is online", || {

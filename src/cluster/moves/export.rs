@@ -8,6 +8,7 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::admin::AdminResult;
 use crate::cluster::node::{NodeKey, flag};
 use crate::cluster::{ClusterState, NodeId};
+use crate::types::peer::Product;
 
 /// Longest wait for a replica outside the in-sync set to store the record. A replica that is silent for so long cannot
 /// take over before the node timeout. By then it knows the new owner. An in-sync replica has the same time to answer
@@ -151,7 +152,7 @@ impl ClusterState {
         self.add_keepers(at, self.working_replicas());
         let peer = self.peer_of(at);
         // A Valkey target must know the epoch of this node before it takes a higher one.
-        self.broadcast_pong(|key, node| Some(key) == peer && !node.is_cairn);
+        self.broadcast_pong(|key, node| Some(key) == peer && !node.runs(Product::Cairn));
     }
 
     /// Returns true if each working replica has stored the record. After [`KEEPER_MS_MAX`], only the in-sync replicas count.

@@ -15,6 +15,7 @@ use super::records::{MoveRecord, RecordKind};
 use super::{MoveName, Phase};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::{ClusterState, NodeId};
+use crate::types::peer::Product;
 
 /// The report of a primary about one of its imports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl ImportNotice {
 impl ClusterState {
     /// Returns the id of the primary of this replica, unless that node is Cairn.
     fn primary_of_other_kind(&self) -> Option<NodeId> {
-        self.my_primary().map(|key| self.node(key)).filter(|node| !node.is_cairn).map(|node| node.id)
+        self.my_primary().map(|key| self.node(key)).filter(|node| !node.runs(Product::Cairn)).map(|node| node.id)
     }
 
     /// Adds or ends the record of an import. Does nothing unless this node is a replica of Valkey or Redis.

@@ -6,8 +6,9 @@
 use super::records::{MoveRecord, RecordKind};
 use super::{ExportPhase, ImportPhase, Move, MoveName, Outcome, Phase};
 use crate::cluster::ClusterState;
-use crate::cluster::message::{Extensions, Header, HeartbeatKind, cairn_flag};
+use crate::cluster::message::{Extensions, Header, HeartbeatKind};
 use crate::cluster::node::{NodeKey, flag};
+use crate::types::peer::Product;
 
 /// Number of pongs after which a Valkey node has handled all messages of an ended connection. It gets a ping at each tick.
 const VALKEY_PONGS: u8 = 10;
@@ -33,7 +34,7 @@ impl Answer {
 impl ClusterState {
     /// Returns false if the other side is Valkey. Before its first message, a node counts as Cairn.
     pub(super) fn peer_keeps_records(&self, at: usize) -> bool {
-        self.peer_of(at).is_none_or(|peer| !self.node(peer).lacks_move_records())
+        self.peer_of(at).is_none_or(|peer| !self.node(peer).runs_other_product())
     }
 
     /// Pings the nodes from which a move needs an answer.
@@ -57,7 +58,7 @@ impl ClusterState {
     /// Returns the records for a heartbeat to `receiver`.
     pub(in crate::cluster) fn move_records_for(&self, receiver: NodeKey) -> Vec<MoveRecord> {
         let node = self.node(receiver);
-        if self.moves.running.is_empty() || self.myself().is_replica() || !node.is_cairn {
+        if self.moves.running.is_empty() || self.myself().is_replica() || !node.runs(Product::Cairn) {
             return Vec::new();
         }
         // A node of this shard may have become a replica of this node before this node learns of it.
@@ -128,7 +129,7 @@ impl ClusterState {
                 continue;
             }
             let is_claimed = header.slots.intersects(&one.slots);
-            let answer = if header.has(cairn_flag::MOVE_RECORDS) { answer } else { self.valkey_answer(at, is_claimed) };
+            let answer = if header.product == Product::Cairn { answer } else { self.valkey_answer(at, is_claimed) };
             match (self.moves.running[at].phase, answer) {
                 (Phase::Export(_), Some(Answer::Refused)) => {
                     self.take_slots_back(at, "The target has given up the move")

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use super::{ExportPhase, ImportPhase, Keeper, Move, MoveName, Outcome, Phase};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-use crate::cluster::message::{Header, HeartbeatKind, cairn_flag};
+use crate::cluster::message::{Header, HeartbeatKind};
 use crate::cluster::node::{Node, NodeKey, flag};
 use crate::cluster::{ClusterState, NodeId};
+use crate::types::peer::Product;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
@@ -210,10 +211,10 @@ impl ClusterState {
         }
     }
 
-    /// Also returns true for a replica that keeps no records: Redis, Valkey and earlier versions of Cairn.
+    /// Also returns true for a replica that keeps no records: Redis or Valkey.
     pub(super) fn has_stored_record(&self, at: usize, replica: &NodeId) -> bool {
         self.moves.running[at].keepers.iter().any(|keeper| keeper.id == *replica && keeper.has_stored)
-            || self.find(replica).is_some_and(|key| self.node(key).lacks_move_records())
+            || self.find(replica).is_some_and(|key| self.node(key).runs_other_product())
     }
 
     /// Returns the records for a heartbeat to a replica of this node.
@@ -272,7 +273,7 @@ impl ClusterState {
         if self.moves.running.is_empty() && listed.is_empty() {
             return;
         }
-        if !header.has(cairn_flag::MOVE_RECORDS) {
+        if header.product != Product::Cairn {
             // Such a primary does not continue the imports of its predecessor. See `peer_imports` for its own.
             return self.end_inherited_imports(|record| record.peer != header.sender);
         }

@@ -9,6 +9,7 @@ use crate::cluster::message::{Body, Message};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::step::{Input, LinkId, PeerAddress};
 use crate::cluster::{ClusterState, wire};
+use crate::types::peer::Product;
 
 /// An attempt to connect to a machine that does not answer fails after this time.
 const CONNECT_TIMEOUT_MS: u64 = 1000;
@@ -150,11 +151,11 @@ impl World {
 
     pub fn send(&mut self, from: MachineId, links: &[LinkId], message: &Message) {
         let mut message = message.clone();
-        message.header.is_cairn = !self.network.looks_like_redis;
+        message.header.product = if self.network.looks_like_redis { Product::Unknown } else { Product::Cairn };
         if let Some(valkey) = &self.machines[from].valkey {
             valkey.rewrite(&mut message);
         }
-        if !message.header.is_cairn {
+        if message.header.product != Product::Cairn {
             message.header.cairn_flags = 0;
         }
         let is_heartbeat = matches!(message.body, Body::Heartbeat { .. });

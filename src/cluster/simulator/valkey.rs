@@ -10,6 +10,7 @@ use crate::cluster::admin::FailoverMode;
 use crate::cluster::message::{Body, Message};
 use crate::cluster::node::flag;
 use crate::cluster::step::Input;
+use crate::types::peer::Product;
 
 const TIMEOUT_MS: u64 = 15_000;
 
@@ -27,7 +28,7 @@ pub struct Valkey {
 impl Valkey {
     /// Changes a message of this machine to the one that Valkey sends.
     pub fn rewrite(&self, message: &mut Message) {
-        message.header.is_cairn = false;
+        message.header.product = Product::Valkey;
         if self.followed.is_some() {
             (message.header.primary, message.header.slots) = (self.followed, Default::default());
         }

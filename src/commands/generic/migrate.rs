@@ -11,7 +11,6 @@ use super::delete_key;
 use super::dump::configured_dialect;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::cluster::node::Node;
 use crate::commands::arguments::parse_integer;
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
 use crate::engine::cluster::migration::{
@@ -28,6 +27,7 @@ use crate::execution::{Executor, statistics};
 use crate::rdb::convert::to_rdb_value;
 use crate::rdb::{RdbDialect, payload};
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::types::peer::Product;
 
 /// Timeout for calls whose timeout argument is 0 or negative.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
@@ -88,7 +88,8 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let timeout_ms = parse_integer(args[5])?;
     let db = parse_integer(args[4])?;
     let keys = options.first_key.map_or(&args[3..4], |at| &args[at..]);
-    let is_valkey = cx.engine().cluster.read(|state| state.node_at(args[1], args[2]).map(Node::is_valkey));
+    let is_valkey =
+        cx.engine().cluster.read(|state| state.node_at(args[1], args[2]).map(|node| node.runs(Product::Valkey)));
     let configured = configured_dialect(cx);
     let dialect = match (is_valkey.flatten(), configured.is_older()) {
         (Some(true), false) => RdbDialect::Valkey,

@@ -15,8 +15,9 @@ use crate::replication::replica::VALKEY_VERSION;
 use crate::tls::BlockingStream;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, REPLY_TIMEOUT};
-use crate::tool::cluster::view::is_valkey;
+use crate::tool::cluster::view::product;
 use crate::tool::error::ToolError;
+use crate::types::peer::Product;
 
 const LINE_BYTES_MAX: u64 = 4096;
 
@@ -76,9 +77,9 @@ impl Downloader<'_> {
         if let Some(moment_ms) = moment_ms {
             client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()]).map_err(|error| {
                 let is_unknown = error.reply().contains("Unrecognized REPLCONF option");
-                if is_unknown { error.with_note("--at works only with current Cairn servers.") } else { error }
+                if is_unknown { error.with_note("--at works only with Cairn servers.") } else { error }
             })?;
-        } else if is_valkey(&client.text(&["INFO", "server"])?) {
+        } else if product(&client.text(&["INFO", "server"])?) == Product::Valkey {
             // Without the version, Valkey cannot send hash fields that expire.
             client.run(&["REPLCONF", "version", VALKEY_VERSION])?;
         }

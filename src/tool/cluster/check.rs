@@ -15,6 +15,7 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
+use crate::types::peer::Product;
 
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
 const LINK_DOWN_ADVICE: &str =
@@ -262,7 +263,10 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
-                act(refusal.as_deref().filter(|_| !view::is_cairn(&own.info)).unwrap_or(LINK_DOWN_ADVICE)),
+                act(refusal
+                    .as_deref()
+                    .filter(|_| view::product(&own.info) != Product::Cairn)
+                    .unwrap_or(LINK_DOWN_ADVICE)),
             ),
             Ok(_) => {}
         }

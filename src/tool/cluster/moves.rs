@@ -26,6 +26,7 @@ use crate::base::slot_set::SlotSet;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
+use crate::types::peer::Product;
 
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -206,7 +207,7 @@ impl<'c> Primary<'c> {
         let info = self.client.text(&["INFO", "server"])?;
         let version = Client::field(&info, "redis_version");
         let is_old = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt(REDIS_WITHOUT_GUESSED_IMPORTS);
-        Ok(is_old && !view::is_cairn(&info) && !view::is_valkey(&info))
+        Ok(is_old && view::product(&info) == Product::Unknown)
     }
 
     /// Returns the id of the node to which (`->-`) or from which (`-<-`) the slot moves.

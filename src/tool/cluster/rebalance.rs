@@ -153,7 +153,7 @@ pub fn read_slot_sizes(
         if key_count > MEMORY_SAMPLES && SlotId::new(slot).is_some_and(|slot| exact.contains(slot)) {
             let slot = slot.to_string();
             let options = ["ORDERBY", metric, "SLOTSRANGE", &slot, &slot, "SAMPLES", "0"];
-            // Redis and older versions of Cairn do not have these options. After an error, keep the estimated sizes.
+            // Redis and Valkey do not have these options. After an error, keep the estimated sizes.
             let Ok(rows) = read_rows(&mut client, primary, metric, &options) else { break };
             sizes.extend(rows);
         }
@@ -170,7 +170,7 @@ fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str)
     for range in memory_ranges(&read_all(client, "key-count")?) {
         let [first, last] = range.map(|slot| slot.to_string());
         match read_rows(client, primary, metric, &["ORDERBY", metric, "SLOTSRANGE", &first, &last]) {
-            // Redis and older versions of Cairn refuse SLOTSRANGE after ORDERBY.
+            // Redis and Valkey refuse SLOTSRANGE after ORDERBY.
             Err(error) if error.reply().contains("syntax error") => return read_all(client, metric),
             part => rows.extend(part?),
         }

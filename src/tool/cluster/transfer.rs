@@ -12,7 +12,7 @@ use super::client::Client;
 use super::evictions::Evictions;
 use super::interrupt::Interrupt;
 use super::moves::stray_keys::StrayKeys;
-use super::view::{NodeReport, NodeView, is_valkey};
+use super::view::{NodeReport, NodeView, product};
 use super::{Credentials, moves, rebalance};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -22,6 +22,7 @@ use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 use crate::tool::progress::progress_bar;
+use crate::types::peer::Product;
 
 /// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
 const BATCH_SLOTS_MAX: usize = 1024;
@@ -238,7 +239,8 @@ fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool,
     }
     // As the source, Valkey 9.1 loses the writes that follow a script in a transaction. As the target, it can send its
     // own writes to the wrong database of its replicas.
-    let runs_valkey = |client: &mut Client| client.text(&["INFO", "server"]).map(|info| is_valkey(&info));
+    let runs_valkey =
+        |client: &mut Client| client.text(&["INFO", "server"]).map(|info| product(&info) == Product::Valkey);
     let may_lose_writes = runs_valkey(source)? || runs_valkey(target)? && has_several_databases(target)?;
     Ok(!may_lose_writes)
 }

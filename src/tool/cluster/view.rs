@@ -9,6 +9,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::tool::error::ToolError;
 use crate::types::features::Feature;
+use crate::types::peer::Product;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Print this text after the name of a node.
@@ -172,14 +173,10 @@ pub fn is_cluster_up(client: &mut Client) -> Result<bool, ToolError> {
     Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
 }
 
-/// `info` is the reply of a server to INFO. Cairn has the field `valkey_version`, too.
-pub fn is_valkey(info: &str) -> bool {
-    !Client::field(info, "valkey_version").is_empty() && !is_cairn(info)
-}
-
-/// `info` is the reply of a server to INFO.
-pub fn is_cairn(info: &str) -> bool {
-    !Client::field(info, "cairn_version").is_empty()
+/// Returns the product of a server, from its reply to INFO. Cairn has the field `valkey_version`, too.
+pub fn product(info: &str) -> Product {
+    let marks = [("cairn_commit", Product::Cairn), ("valkey_version", Product::Valkey)];
+    marks.into_iter().find(|(name, _)| !Client::field(info, name).is_empty()).map_or(Product::Unknown, |mark| mark.1)
 }
 
 /// Returns the number of keys in all databases, from the reply to INFO.

@@ -9,7 +9,7 @@ pub struct WriteError {
 
 impl WriteError {
     /// Returns `None` if the server accepts writes, or refuses them only because it is a replica. `info` is its reply
-    /// to INFO. Redis, Valkey and older versions of Cairn report only a failure of their log.
+    /// to INFO. Redis and Valkey report only a failure of their log.
     pub fn of(info: &str) -> Option<WriteError> {
         let text = match Client::field(info, "write_error") {
             text if !text.is_empty() => text,

@@ -22,10 +22,8 @@ const note = (text) => element("p.muted", text);
 
 /** @param {Member} node */
 function writeState(node) {
-  const { write_error, log_stop_reason, log_write_delay_ms } = node.figures?.info ?? {};
-  if (write_error && write_error !== "none") return `refused: ${write_error}`;
-  // An older version reports only the state of its log.
-  if (!write_error) return log_stop_reason && log_stop_reason !== "no" ? `refused: ${log_stop_reason}` : "unknown";
+  const { write_error, log_write_delay_ms } = node.figures?.info ?? {};
+  if (write_error !== "none") return `refused: ${write_error}`;
   const refused = recentRefusals(node).map(({ code }) => code);
   if (refused.length) return `recently refused: ${refused.join(", ")}`;
   return Number(log_write_delay_ms) > 0 ? `delayed by ${log_write_delay_ms} ms` : "accepted";
@@ -36,7 +34,7 @@ function logState(node) {
   const { figures, error } = node;
   if (!figures) return element("p.bad", error ?? "");
   const { info } = figures;
-  if (!info.cairn_version) return note("This node does not run Cairn.");
+  if (!info.cairn_commit) return note("This node does not run Cairn 0.4 or later.");
   const logFacts = {
     Journal: bytes(Number(info.log_journal_bytes)),
     "Slot logs": bytes(Number(info.log_slot_log_bytes)),

@@ -71,12 +71,13 @@ fn return_without_full_sync(nodes: &mut [Node], at: usize, counters: &Counters) 
     assert_eq!([at, partner(at)].map(|at| full_syncs(&nodes[at].server)), [0, before], "node {at}");
 }
 
-/// Stops each node, replicas first.
+/// Stops each node, replicas first, and starts the tested server in its place.
 fn restart_all(nodes: &mut [Node], counters: &Counters) {
     let mut order: Vec<usize> = (0..nodes.len()).collect();
     order.sort_by_cached_key(|at| nodes[*at].is_primary());
     for at in order {
         nodes[at].server.terminate();
+        nodes[at].program = Program::Cairn;
         return_without_full_sync(nodes, at, counters);
     }
 }
@@ -106,22 +107,20 @@ fn a_killed_primary_loses_nothing_and_needs_no_full_sync() {
     });
 }
 
-/// Follows the steps in docs/cluster.md. The old release stores no position, so each node needs one last full sync.
+/// Follows the steps in docs/cluster.md. Each old primary hands over to a new replica, and no node loses its position.
 #[test]
 #[ignore = "`make replication-peers` runs it"]
 fn a_cluster_of_the_old_release_is_upgraded_node_by_node() {
-    with_cluster("oooooo", Load::Writes, |nodes, counters| {
-        for at in (0..nodes.len()).rev() {
-            if nodes[at].is_primary() {
-                check(&mut nodes[partner(at)].server.client(), "CLUSTER FAILOVER");
-                wait_until("the upgraded replica takes over", || !nodes[at].is_primary());
-                wait_for_health(nodes);
-            }
-            nodes[at].server.terminate();
-            nodes[at].program = Program::Cairn;
-            start_again(nodes, at, counters);
-        }
-        restart_all(nodes, counters);
+    with_cluster("oooooo", Load::Writes, restart_all);
+}
+
+/// An old replica follows a new primary, and takes over from it.
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn a_replica_of_the_old_release_takes_over() {
+    with_cluster("cccooo", Load::Writes, |nodes, counters| {
+        nodes[0].server.terminate();
+        return_without_full_sync(nodes, 0, counters);
     });
 }
 

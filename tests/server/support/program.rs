@@ -7,7 +7,7 @@ use std::process::Command;
 pub enum Program {
     /// The tested server. CAIRN_TEST_SERVER can name another binary.
     Cairn,
-    /// The release 3a857c1. CAIRN_OLD_SERVER can name its binary.
+    /// The release 0.4.0. CAIRN_OLD_SERVER can name its binary.
     OldCairn,
     /// Redis 7.0 of Debian. CAIRN_DIFF_ORACLE can name another binary.
     Redis,
@@ -24,7 +24,7 @@ impl Program {
         let (binary, advice) = match self {
             Program::Cairn => return Command::new(server_binary()),
             Program::OldCairn => (
-                named_by("CAIRN_OLD_SERVER").unwrap_or_else(|| installed("cairn-server-3a857c1")),
+                named_by("CAIRN_OLD_SERVER").unwrap_or_else(|| installed("cairn-server-f71bfc3d")),
                 "`make replication-peers` builds it",
             ),
             Program::Redis => (

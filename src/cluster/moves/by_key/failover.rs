@@ -21,6 +21,7 @@ use crate::cluster::node::NodeKey;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::state::{Changes, ClusterState};
 use crate::cluster::step::Action;
+use crate::types::peer::Product;
 
 impl OpenSlot {
     /// Returns true if the primary owns the slot that it imports, or no longer owns the slot that it exports.
@@ -48,7 +49,10 @@ impl OpenSlot {
 impl ClusterState {
     /// Returns the open slots for a heartbeat to `receiver`.
     pub(in crate::cluster) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
-        if !receiver.map(|key| self.node(key)).is_some_and(|node| node.is_cairn && node.primary == Some(self.myself)) {
+        if !receiver
+            .map(|key| self.node(key))
+            .is_some_and(|node| node.runs(Product::Cairn) && node.primary == Some(self.myself))
+        {
             return Vec::new();
         }
         self.own_open_slots().chain(self.key_moves.unchecked_exports.iter().copied()).collect()
@@ -63,13 +67,13 @@ impl ClusterState {
     pub(in crate::cluster) fn open_slots_of_successor(&self, primary: NodeKey) -> Vec<OpenSlot> {
         let node = self.node(primary);
         let is_successor = self.myself().is_primary() && node.shard_id == self.myself().shard_id;
-        self.own_open_slots().filter(|_| is_successor && !node.is_cairn).collect()
+        self.own_open_slots().filter(|_| is_successor && !node.runs(Product::Cairn)).collect()
     }
 
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
     pub(in crate::cluster) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
         let mut open_slots = self.key_moves.open_on_primary.clone();
-        for open in open_slots.iter().filter(|open| header.is_cairn && !open.is_import) {
+        for open in open_slots.iter().filter(|open| header.product == Product::Cairn && !open.is_import) {
             if !header.slots.contains(open.slot) {
                 self.key_moves.exported_by_primary.insert(open.slot);
             }
@@ -79,10 +83,11 @@ impl ClusterState {
             self.key_moves.exported_by_primary.remove(open.slot);
         }
         // Redis would never report that a slot is closed.
-        let is_redis = !header.is_cairn && !self.my_primary().is_some_and(|key| self.node(key).is_valkey());
+        let is_redis = header.product != Product::Cairn
+            && !self.my_primary().is_some_and(|key| self.node(key).runs(Product::Valkey));
         open_slots.retain(|open| {
             // Only Cairn lists open slots, and only until their move is complete.
-            let cannot_be_listed = !header.is_cairn || open.has_moved(header.slots.contains(open.slot));
+            let cannot_be_listed = header.product != Product::Cairn || open.has_moved(header.slots.contains(open.slot));
             let knows_new_owner = open.has_moved(self.owner(open.slot) == self.my_primary());
             cannot_be_listed && !knows_new_owner && !is_redis
         });
@@ -101,7 +106,7 @@ impl ClusterState {
 
     /// Replaces the open slots of the primary after a full sync. `list` is empty if the full sync had none.
     pub fn read_open_slots_of_full_sync(&mut self, list: &[u8]) {
-        if self.my_primary().is_none_or(|key| self.node(key).is_cairn) {
+        if self.my_primary().is_none_or(|key| self.node(key).runs(Product::Cairn)) {
             return;
         }
         let open_slots = str::from_utf8(list).ok().and_then(OpenSlot::parse_list).unwrap_or_else(|| {
@@ -127,13 +132,16 @@ impl ClusterState {
 
     /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
     pub fn has_valkey_replica(&self) -> bool {
-        self.replicas_of(self.myself).any(|(_, node)| node.is_valkey())
+        self.replicas_of(self.myself).any(|(_, node)| node.runs(Product::Valkey))
     }
 
     /// Reads a CLUSTER SETSLOT from the replication stream. It opens or closes a slot. Owners only change by messages
     /// of the bus, because the stream can lag behind.
     pub fn read_slot_change_of_primary(&mut self, slot: SlotId, change: SlotChange) {
-        let Some(primary) = self.my_primary().map(|key| self.node(key)).filter(|node| !node.is_cairn) else { return };
+        let Some(primary) = self.my_primary().map(|key| self.node(key)).filter(|node| !node.runs(Product::Cairn))
+        else {
+            return;
+        };
         let primary_id = primary.id;
         // Keep a completed move until the bus confirms the new owner.
         let is_completed =

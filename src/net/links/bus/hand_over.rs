@@ -31,7 +31,6 @@ pub async fn hand_over(engine: &Engine) {
     let handed_over = timeout(TIME_LIMIT, async {
         match handover.request {
             HandoverRequest::Bus => {}
-            HandoverRequest::BusAndCommand => drop(send_commands(engine, replica, &[FAILOVER]).await),
             HandoverRequest::Command => send_commands(engine, replica, &[FAILOVER]).await?,
         }
         while engine.cluster.read(|state| state.is_handing_over(&handover)) == Some(true) {

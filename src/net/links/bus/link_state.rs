@@ -12,16 +12,7 @@ use crate::cluster::published::{PublishedHeader, Receiver};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::wire::{self, InvalidMessage};
 use crate::engine::cluster::bus_outbox::Batch;
-
-/// The kind of server at the other end, according to its last message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Peer {
-    /// Redis, a release of Cairn without the light header, or a node that has sent nothing yet.
-    #[default]
-    WithoutLightHeader,
-    Cairn,
-    Valkey,
-}
+use crate::types::peer::Product;
 
 #[derive(Default)]
 pub struct LinkState {
@@ -29,7 +20,6 @@ pub struct LinkState {
     /// True if published messages were dropped since the connection stalled.
     pub is_dropping: bool,
     heartbeats: ShortHeartbeats,
-    peer: Peer,
     /// What the cluster state said about the peer when the last batch was queued.
     receiver: Option<Receiver>,
     writer: Option<Waker>,
@@ -38,32 +28,25 @@ pub struct LinkState {
 impl LinkState {
     /// Decodes a received message, and learns from it what the peer understands.
     pub fn decode(&mut self, bytes: &mut Vec<u8>) -> Result<Message, InvalidMessage> {
-        let message = self.heartbeats.decode(bytes)?;
-        self.peer = match message.header.is_cairn {
-            true if wire::cairn_takes_light_header(bytes) => Peer::Cairn,
-            false if message.header.node_flags & flag::SHORT_HEADER != 0 => Peer::Valkey,
-            _ => Peer::WithoutLightHeader,
-        };
-        Ok(message)
+        self.heartbeats.decode(bytes)
     }
 
     /// Queues a message of the cluster state. `bytes` is the encoded `message`.
     pub fn push_control(&mut self, message: &Message, bytes: &Arc<Vec<u8>>) {
-        let bytes = match self.peer {
-            Peer::Valkey => {
+        let bytes = match self.heartbeats.peer() {
+            Product::Valkey => {
                 let message = Message { header: self.header_for_peer(&message.header), body: message.body.clone() };
                 self.heartbeats.shorten(&Arc::new(wire::encode(&message)))
             }
-            Peer::Cairn | Peer::WithoutLightHeader => self.heartbeats.shorten(bytes),
+            _ => self.heartbeats.shorten(bytes),
         };
         self.queue.push_control(bytes);
         self.wake_writer();
     }
 
-    /// Asks Valkey for light headers. No other peer gets this flag, because older releases of Cairn would take this node
-    /// for Valkey.
+    /// Asks Valkey for light headers. No other peer gets this flag, because Cairn 0.4 would take this node for Valkey.
     fn header_for_peer(&self, header: &Header) -> Header {
-        let flags = if self.peer == Peer::Valkey { flag::SHORT_HEADER } else { 0 };
+        let flags = if self.heartbeats.peer() == Product::Valkey { flag::SHORT_HEADER } else { 0 };
         Header { node_flags: header.node_flags | flags, ..header.clone() }
     }
 
@@ -90,13 +73,13 @@ impl LinkState {
 
     /// Returns the bytes of the next write. `latest` is the header that this node has sent last.
     pub fn poll_output(&mut self, cx: &mut Context<'_>, latest: Option<&Header>) -> Poll<Output> {
-        let header = match self.peer {
+        let header = match self.heartbeats.peer() {
             _ if !self.queue.has_published() => None,
-            Peer::Cairn => Some(PublishedHeader::Light),
-            Peer::Valkey if self.receiver.is_some_and(|receiver| receiver.knows_link) => Some(PublishedHeader::Light),
-            Peer::Valkey | Peer::WithoutLightHeader => {
-                latest.map(|latest| PublishedHeader::full(&self.header_for_peer(latest)))
+            Product::Cairn => Some(PublishedHeader::Light),
+            Product::Valkey if self.receiver.is_some_and(|receiver| receiver.knows_link) => {
+                Some(PublishedHeader::Light)
             }
+            _ => latest.map(|latest| PublishedHeader::full(&self.header_for_peer(latest))),
         };
         let output = self.queue.take(header.as_ref());
         self.writer = output.is_none().then(|| cx.waker().clone());

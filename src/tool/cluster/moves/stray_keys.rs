@@ -8,6 +8,7 @@ use crate::base::slot_set::SlotSet;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::error::ToolError;
+use crate::types::peer::Product;
 
 /// Number of slots in one request. With more, the replies could exceed a low `client-output-buffer-limit`.
 const SLOTS_PER_REQUEST: usize = 256;
@@ -27,7 +28,10 @@ impl StrayKeys {
     /// Finds nothing on Cairn, on a replica, during an atomic move, and if the user may not count keys.
     pub fn read(client: &mut Client) -> Result<StrayKeys, ToolError> {
         let info = client.text(&["INFO"])?;
-        if view::is_cairn(&info) || view::key_count(&info) == 0 || Client::field(&info, "role") != "master" {
+        if view::product(&info) == Product::Cairn
+            || view::key_count(&info) == 0
+            || Client::field(&info, "role") != "master"
+        {
             return Ok(StrayKeys::default());
         }
         let used = read_slots(client)?;
