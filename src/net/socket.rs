@@ -1,7 +1,7 @@
 //! Client sockets: TCP with or without TLS, or Unix.
 
 use std::future::Future;
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::pin::{Pin, pin};
@@ -13,7 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
 use crate::engine::clients::mailbox::SocketWriter;
-use crate::store::shared_string::SharedString;
 use crate::tls::{AsyncStream, BlockingStream, Stream};
 
 /// The two halves of a socket. Only the connection reads. Other threads can write if the connection allows it. On a link
@@ -136,18 +135,6 @@ impl ClientSocket {
                 written => return Poll::Ready(written),
             }
             ready!(self.poll_write_ready(cx))?;
-        }
-    }
-
-    /// Writes `before`, `string` and `after` without waiting, and returns the number of written bytes. If the socket
-    /// is broken, the next write reports this. The socket must not use TLS.
-    pub fn try_write_string(&self, before: &[u8], string: &SharedString, after: &[u8]) -> usize {
-        assert!(!self.has_tls());
-        let socket = self.output_ref();
-        match self.is_plain_tcp().then(|| string.lend()).flatten() {
-            Some(loan) => loan.send(socket.as_fd(), before, after),
-            // sendmsg is faster than writev, which passes through the checks for files.
-            None => socket.send_vectored(&[before, string, after].map(IoSlice::new)).unwrap_or(0),
         }
     }
 

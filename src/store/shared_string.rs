@@ -6,7 +6,6 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 
 use crate::base::memory::size_class;
-use crate::base::zero_copy::{LendableBuffer, Loan};
 
 /// Length of the shortest argument that a key shares with the input buffer. Copying a shorter string is cheaper.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;
@@ -15,13 +14,13 @@ const WASTE_DIVISOR: usize = 32;
 
 #[derive(Clone)]
 pub struct SharedString {
-    pub(super) buffer: Arc<LendableBuffer>,
+    pub(super) buffer: Arc<Vec<u8>>,
     pub(super) range: Range<usize>,
 }
 
 impl SharedString {
     /// Shares `part` if it lies in `buffer`, is large, and fills almost the whole buffer.
-    pub fn within(buffer: &Arc<LendableBuffer>, part: &[u8]) -> Option<SharedString> {
+    pub fn within(buffer: &Arc<Vec<u8>>, part: &[u8]) -> Option<SharedString> {
         let start = part.as_ptr().addr().checked_sub(buffer.as_ptr().addr())?;
         let range = start..start + part.len();
         let fills_buffer = size_class(buffer.capacity()) <= size_class(part.len()) + part.len() / WASTE_DIVISOR;
@@ -35,16 +34,10 @@ impl SharedString {
         self.range = self.range.start + part.start..self.range.start + part.end;
     }
 
-    /// See [`LendableBuffer::lend`].
-    pub fn lend(&self) -> Option<Loan<'_>> {
-        self.buffer.lend(self.range.clone())
-    }
-
     /// Returns the bytes. Reuses the buffer if nothing else can read it.
     pub(super) fn into_vec(self) -> Vec<u8> {
         match Arc::try_unwrap(self.buffer) {
-            Ok(buffer) => {
-                let mut buffer = buffer.into_vec();
+            Ok(mut buffer) => {
                 buffer.truncate(self.range.end);
                 buffer.drain(..self.range.start);
                 buffer
@@ -56,7 +49,7 @@ impl SharedString {
 
 impl From<Vec<u8>> for SharedString {
     fn from(bytes: Vec<u8>) -> SharedString {
-        SharedString { range: 0..bytes.len(), buffer: Arc::new(bytes.into()) }
+        SharedString { range: 0..bytes.len(), buffer: Arc::new(bytes) }
     }
 }
 
@@ -80,11 +73,11 @@ mod tests {
 
     #[test]
     fn only_a_large_part_that_fills_its_buffer_is_shared() {
-        let (buffer, other) = (Arc::new(LendableBuffer::from(vec![7; 100_100])), vec![7; 100_000]);
+        let (buffer, other) = (Arc::new(vec![7; 100_100]), vec![7; 100_000]);
         assert_eq!(SharedString::within(&buffer, &buffer[50..100_050]).unwrap().range, 50..100_050);
         assert!(SharedString::within(&buffer, &buffer[..90_000]).is_none());
         assert!(SharedString::within(&buffer, &other).is_none());
-        let small = Arc::new(LendableBuffer::from(vec![7; 100]));
+        let small = Arc::new(vec![7; 100]);
         assert!(SharedString::within(&small, &small).is_none());
     }
 }

@@ -43,4 +43,3 @@ pub mod timestamp;
 pub mod user_data;
 pub mod version;
 pub mod write_back;
-pub mod zero_copy;

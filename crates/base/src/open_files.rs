@@ -18,8 +18,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Files that are always open: the standard streams, the listeners, the runtimes of the main thread and the bus, the
 /// link to the primary, `nodes.conf`, and the directory, lock, spare segments, slot logs and stream files of the log.
 const PERMANENT_FILES: u64 = 42;
-/// Files of a worker: its runtime, its pipe for large values, its io_uring, and the watcher of its sockets.
-const WORKER_FILES: u64 = 4 + 2 + 1 + 1;
+/// Files of a worker: its runtime, its io_uring, and the watcher of its sockets.
+const WORKER_FILES: u64 = 4 + 1 + 1;
 /// The current and the next segment of a lane. The journal has a lane for each worker, and one more.
 const LANE_FILES: u64 = 2;
 /// Files that are open for a while: snapshots, full syncs, manifests, full segments and the server log.

@@ -17,7 +17,6 @@ use super::{ClientHandle, ClientKind, WatchSummary, flag};
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
-use crate::base::zero_copy::LendableBuffer;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::messages::pubsub::Subscriptions;
@@ -215,7 +214,7 @@ pub struct Session {
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
     /// The large buffer that contains the running requests. A key can keep this buffer as its string.
-    pub shared_input: Option<Arc<LendableBuffer>>,
+    pub shared_input: Option<Arc<Vec<u8>>>,
     /// True while a connection runs requests. Other callers need whole replies in their output.
     pub accepts_attachments: bool,
     /// The large strings of the replies that the connection has not taken yet.

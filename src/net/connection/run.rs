@@ -72,11 +72,11 @@ impl Connection {
             Some(result) => result,
             None if self.needed < SHARED_BYTES_MIN => self.run_requests(cx, shared, &input, true),
             None => {
-                let buffer = self.session.shared_input.insert(Arc::new(input.into())).clone();
+                let buffer = self.session.shared_input.insert(Arc::new(input)).clone();
                 let result = self.run_requests(cx, shared, &buffer, true);
                 self.session.shared_input = None;
                 match Arc::try_unwrap(buffer) {
-                    Ok(unshared) => input = unshared.into_vec(),
+                    Ok(unshared) => input = unshared,
                     // A key has kept the buffer.
                     Err(buffer) => return self.keep_rest(cx, shared, &buffer, &result),
                 }

@@ -86,13 +86,10 @@ impl Connection {
 
     /// Writes once to a socket without TLS, and returns the number of bytes. The next write reports a broken socket.
     fn try_write_attached(&self, output: &[u8], attachments: &Attachments) -> usize {
-        let (mut pairs, rest) = attachments.split(output);
-        let (before, string) = pairs.next().expect("there is an attachment");
-        if string.len() == attachments.bytes() {
-            return self.socket.try_write_string(before, string, rest);
-        }
-        let parts = [(before, string)].into_iter().chain(pairs).flat_map(|(before, string)| [before, &string[..]]);
-        let slices: Vec<_> = parts.chain([rest]).take(2 * STRINGS_PER_WRITE_MAX + 1).map(IoSlice::new).collect();
+        let (pairs, rest) = attachments.split(output);
+        let parts = pairs.flat_map(|(before, string)| [before, &string[..]]).chain([rest]);
+        let slices: Vec<_> = parts.take(2 * STRINGS_PER_WRITE_MAX + 1).map(IoSlice::new).collect();
+        // sendmsg is faster than writev, which passes through the checks for files.
         self.socket.output_ref().send_vectored(&slices).unwrap_or(0)
     }
 

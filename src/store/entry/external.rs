@@ -13,7 +13,6 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 
 use super::{EXTERNAL, Entry, EntryRef, HEADER_BYTES, StringEncoding};
-use crate::base::zero_copy::LendableBuffer;
 use crate::store::shared_string::SharedString;
 
 const OWNED: u16 = 0;
@@ -41,9 +40,9 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the buffer of a shared string. The entry stays its owner.
-    fn shared_buffer(self) -> Option<ManuallyDrop<Arc<LendableBuffer>>> {
+    fn shared_buffer(self) -> Option<ManuallyDrop<Arc<Vec<u8>>>> {
         // SAFETY: with `SHARED`, the word comes from `Arc::into_raw`, and the entry owns one count of this `Arc`.
-        let buffer = || unsafe { Arc::from_raw(self.external_words()[2] as *const LendableBuffer) };
+        let buffer = || unsafe { Arc::from_raw(self.external_words()[2] as *const Vec<u8>) };
         self.is_shared().then(|| ManuallyDrop::new(buffer()))
     }
 
@@ -168,7 +167,7 @@ mod tests {
                     model = value;
                 }
                 1 => {
-                    let buffer = Arc::new([&b"head"[..], &value, b"tail"].concat().into());
+                    let buffer = Arc::new([&b"head"[..], &value, b"tail"].concat());
                     entry.set_shared_value(SharedString { buffer, range: 4..4 + value.len() });
                     model = value;
                 }
