@@ -158,7 +158,7 @@ impl<'a> ArgumentReader<'a> {
         match DbIndex::try_from(number) {
             Ok(index) if index < databases => index,
             _ => {
-                self.fail(ReplyError::new("ERR DB index is out of range"));
+                self.fail(ReplyError::NO_DATABASE);
                 0
             }
         }

@@ -33,7 +33,10 @@ pub(super) fn change_catalog<R>(
             tracing::warn!("A write of a transaction or script has failed: {error}");
             pending.refuse(JournalError::Catalog);
         }
-        ReplyError::Bytes(error.to_string().into_bytes())
+        match error {
+            CatalogError::Invalid(text) => ReplyError::Bytes(text.into_bytes()),
+            CatalogError::Write(_) => ReplyError::server_state(error.to_string()),
+        }
     })?;
     engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     cx.worker.stats.dirty.add(1);

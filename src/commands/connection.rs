@@ -16,7 +16,7 @@ use crate::engine::clients::flag;
 use crate::engine::clients::session::{CloseMode, ReplyMode};
 use crate::execution::acl_check::{self, DeniedCall};
 use crate::execution::context::{CommandResult, Cx};
-use crate::resp::{Protocol, ReplyError};
+use crate::resp::{ErrorClass, Protocol, ReplyError};
 
 /// PING [message]
 pub fn ping(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -48,7 +48,7 @@ pub fn select(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut arguments = ArgumentReader::from(args, 1);
     let number = arguments.next_i32();
     if cx.config().is_single_database_cluster() && number != 0 {
-        arguments.fail(ReplyError::new("ERR SELECT is not allowed in cluster mode"));
+        arguments.fail(ReplyError::of_class(ErrorClass::MissingDatabase, "ERR SELECT is not allowed in cluster mode"));
     }
     let db = arguments.check_database(number, cx.engine().keyspace.database_count());
     arguments.finish()?;

@@ -26,7 +26,7 @@ use crate::engine::propagation::effect::{Effect, EffectCommand};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
 use crate::store::{Db, DbIndex, Entry, ValueType};
@@ -194,7 +194,7 @@ pub fn move_key(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(ReplyError::wrong_arity(&cx.command.full_name)),
     };
     if cx.config().is_single_database_cluster() {
-        return Err(ReplyError::new("ERR MOVE is not allowed in cluster mode"));
+        return Err(ReplyError::of_class(ErrorClass::MissingDatabase, "ERR MOVE is not allowed in cluster mode"));
     }
     let mut reader = ArgumentReader::from(&args[..3], 2);
     let db = reader.next_database(cx.keyspace.shared_keyspace().database_count());
@@ -236,7 +236,10 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     reader.finish()?;
     if cx.config().is_single_database_cluster() && (db != 0 || cx.keyspace.db != 0) {
-        return Err(ReplyError::new("ERR Copying to another database is not allowed in cluster mode"));
+        return Err(ReplyError::of_class(
+            ErrorClass::MissingDatabase,
+            "ERR Copying to another database is not allowed in cluster mode",
+        ));
     }
     if db == cx.keyspace.db && from == to {
         return Err(SAME_OBJECT);

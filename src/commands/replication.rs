@@ -13,7 +13,7 @@ use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
 use crate::engine::clients::session::{AckSocketStep, BlockedOn};
 use crate::engine::replication::Replica;
-use crate::execution::admission::LOADING_DATA_SET;
+use crate::execution::Refusal;
 use crate::execution::context::{CommandResult, Cx};
 use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_ERROR};
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
@@ -51,7 +51,7 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         engine.source_state().check_promotion(&request, &engine.replication.ids.lock())?;
         // The server may have started to load a data set after it admitted this command.
         match engine.obstacle_to(Takeover::Handover) {
-            Some(Obstacle::Loading) => return Err(ReplyError::new(LOADING_DATA_SET)),
+            Some(Obstacle::Loading) => return Err(Refusal::Loading.into()),
             Some(_) => return Err(PsyncError::FailoverWithObstacle.into()),
             None => {}
         }
@@ -263,7 +263,7 @@ fn replicaof_error(error: ReplicaofError) -> ReplyError {
     ReplyError::new(match error {
         ReplicaofError::InCluster => "ERR REPLICAOF not allowed in cluster mode.",
         ReplicaofError::FailingOver => "ERR REPLICAOF not allowed while failing over.",
-        ReplicaofError::Loading => LOADING_DATA_SET,
+        ReplicaofError::Loading => return Refusal::Loading.into(),
         ReplicaofError::FromReplica => "ERR Command is not valid when client is a replica.",
         ReplicaofError::InvalidPort => "ERR Invalid master port",
     })

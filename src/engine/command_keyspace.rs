@@ -22,7 +22,7 @@ use std::ops::Range;
 pub use self::all_slots::MEMORY_SAMPLES;
 use self::key_uses::CountedKeys;
 pub use self::known_keys::{KeyLocation, KnownKeys};
-pub use self::locked_slots::LockedSlots;
+pub use self::locked_slots::{LockedSlots, Rerun};
 pub use self::notifications::{KeyChange, KeyChanges, Notifications};
 pub use self::pending_effects::PendingEffects;
 use super::messages::notify;

@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 use super::client_info::write_client_info;
 use super::database_check;
 use super::keys::{self, ACCESS, DELETE, INSERT, KeyFlags, KeyRefs, UPDATE};
-use super::registry::{self, ChannelArguments, Command};
+use super::registry::{self, Command};
+use super::spec::Channels;
 use super::spec::{NO_AUTH, category};
 use crate::acl::catalogue::CommandInfo;
 use crate::acl::log::{AclDenial, DenialContext, DenialReason};
@@ -150,9 +151,10 @@ impl CheckedCall<'_> {
             }
         }
         if !selector.allows_all_channels()
-            && let Some(ChannelArguments { end: last, are_patterns }) = command.channels
+            && let Some(channels) = command.spec.channels
         {
-            let end = args.len().min(last.unwrap_or(usize::MAX));
+            let end = if channels == Channels::First { args.len().min(2) } else { args.len() };
+            let are_patterns = channels == Channels::Patterns;
             if let Some(at) = (1..end).find(|at| !selector.allows_channel(args[*at], are_patterns)) {
                 return Err(Denial { reason: DenialReason::Channel, argument_index: at });
             }

@@ -9,17 +9,18 @@ use std::sync::atomic::Ordering;
 use super::acl_check::{self, DeniedCall};
 use super::effects;
 use super::queue;
+use super::refusal::Refusal;
 use super::registry::Command;
 use super::replication::copy_check;
 use super::scripts;
 use super::spec::{
-    ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
-    PROTECTED, READONLY, RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
+    ALLOW_BUSY, ALLOWED_IN_PUBSUB, CAUSES_OUTPUT, CHANGES_MODULES, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED,
+    NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED, READONLY, RUNS_QUEUE, RUNS_SCRIPT, SHOWS_OWNERS, STALE,
+    WRITE,
 };
 use crate::acl::log::DenialContext;
 use crate::base::clock;
 use crate::base::number::parse_i64;
-use crate::config::is_read_only_while_loading;
 use crate::engine::clients::blocking::BlockedCall;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::Transaction;
@@ -27,15 +28,6 @@ use crate::engine::persistence_state::restriction;
 use crate::engine::propagation::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
-
-pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-const SAVE_FAILED: &str = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
-                           Commands that may modify the data set are disabled, because this instance is configured to \
-                           report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). \
-                           Please check the Redis logs for details about the RDB error.";
-pub const LOADING_DATA_SET: &str = "LOADING Redis is loading the dataset in memory";
-pub const READ_ONLY_REPLICA: &str = "READONLY You can't write against a read only replica.";
-pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
@@ -105,11 +97,27 @@ impl Admission<'_> {
         session: &mut Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<LateLogBytes, ReplyError> {
+    ) -> Result<LateLogBytes, Refusal> {
+        self.check_request(session, command, args).map_err(Refusal::Request)?;
+        let late_log_bytes = self.check_resources(Purpose::Run, session, command, args)?;
+        if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
+            let name = command.full_name.as_str();
+            let text = format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
+                 in this context"
+            );
+            return Err(Refusal::Request(ReplyError::Text(text.into())));
+        }
+        Ok(late_log_bytes)
+    }
+
+    /// Checks the number of arguments, and that this client may send the command.
+    #[inline(always)]
+    fn check_request(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
         if !command.spec.accepts(args.len()) {
             return Err(ReplyError::wrong_arity(&command.full_name));
         }
-        if session.is_connected_replica() && causes_output(command) {
+        if session.is_connected_replica() && command.has(CAUSES_OUTPUT) {
             return Err(ReplyError::new("ERR Command is not valid when client is a replica."));
         }
         if command.has(PROTECTED) {
@@ -126,20 +134,11 @@ impl Admission<'_> {
             let context = if session.transaction.is_some() { DenialContext::Multi } else { DenialContext::TopLevel };
             acl_check::check_session_call(&self.worker.engine, session, command, args, context, self.worker.now_ms)
                 .map_err(|denial| denial.error(user, command))?;
-            if let Some(transaction) = session.transaction.as_mut().filter(|_| command.full_name == "select") {
+            if let Some(transaction) = session.transaction.as_mut().filter(|_| command.selects_database()) {
                 transaction.queued_db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
             }
         }
-        let late_log_bytes = self.check_resources(Purpose::Run, session, command, args)?;
-        if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
-            let name = command.full_name.as_str();
-            let text = format!(
-                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
-                 in this context"
-            );
-            return Err(ReplyError::Text(text.into()));
-        }
-        Ok(late_log_bytes)
+        Ok(())
     }
 
     fn admit_queued(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
@@ -226,7 +225,7 @@ impl Admission<'_> {
         }
         let restrictions = engine.persistence.restrictions();
         if is_refused_by_loading(restrictions, command, args) && !session.is_from_file() {
-            return Err(ReplyError::new(LOADING_DATA_SET));
+            return Err(Refusal::Loading.into());
         }
         let must_obey = session.must_obey();
         if !must_obey && !command.has(STALE) && is_stale_replica(self.worker) {
@@ -238,14 +237,14 @@ impl Admission<'_> {
         if command.has(WRITE) {
             let is_replica = restrictions & restriction::IS_REPLICA != 0;
             if is_replica && self.worker.config().replica_read_only {
-                return Err(ReplyError::new(READ_ONLY_REPLICA));
+                return Err(Refusal::ReadOnlyReplica.into());
             }
             if restrictions & restriction::SAVE_FAILED != 0 {
-                return Err(ReplyError::new(SAVE_FAILED));
+                return Err(Refusal::SaveFailed.into());
             }
             check_good_replicas(self.worker)?;
         }
-        if command.has(DENYOOM) && limits.is_memory_full { Err(ReplyError::new(OUT_OF_MEMORY)) } else { Ok(()) }
+        if command.has(DENYOOM) && limits.is_memory_full { Err(Refusal::OutOfMemory.into()) } else { Ok(()) }
     }
 
     // ---- the state of the server --------------------------------------------------------------------------------
@@ -259,7 +258,7 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<LateLogBytes, ReplyError> {
+    ) -> Result<LateLogBytes, Refusal> {
         let mut late_log_bytes = None;
         // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
         if self.worker.config().maxmemory > 0
@@ -276,7 +275,7 @@ impl Admission<'_> {
                 Purpose::Probe if sink.is_running() => {}
                 Purpose::Probe => {
                     if let reason @ Some(_) = sink.stop_reason() {
-                        return Err(ReplyError::log_write_error(reason));
+                        return Err(Refusal::Log(ReplyError::log_write_error(reason)));
                     }
                 }
             }
@@ -303,7 +302,7 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<LateLogBytes, ReplyError> {
+    ) -> Result<LateLogBytes, Refusal> {
         if !is_write(session, command) {
             return Ok(None);
         }
@@ -313,37 +312,39 @@ impl Admission<'_> {
             effect_bytes_for_request(args.iter().map(|argument| argument.len()).sum(), args.len())
         };
         let reserved = sink.reserve(self.worker.index, bytes.min(EARLY_LOG_BYTES_MAX));
-        reserved.map_err(|error| effects::refusal_error(Some(sink), error))?;
+        reserved.map_err(|error| Refusal::Log(effects::refusal_error(Some(sink), error)))?;
         Ok(NonZeroUsize::new(bytes).filter(|_| bytes > EARLY_LOG_BYTES_MAX))
     }
 
     /// Rejects the command if the state of the server forbids it: a busy script, loading, the role of a replica or a
     /// failed save.
     #[cold]
-    fn check_server_state(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+    fn check_server_state(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), Refusal> {
         let persistence = &self.worker.engine.persistence;
         let restrictions = persistence.restrictions();
-        if restrictions & restriction::BUSY_SCRIPT != 0 && !scripts::is_allowed_while_busy(command, args) {
-            return Err(scripts::busy_error(&self.worker.engine));
+        if restrictions & restriction::BUSY_SCRIPT != 0
+            && (!command.has(ALLOW_BUSY) || command.is_refused_by(restriction::BUSY_SCRIPT, args))
+        {
+            return Err(scripts::busy_refusal(&self.worker.engine));
         }
         // The queue of a transaction can be older than the restriction.
         let is_frozen_write =
             restrictions & restriction::LOADING != 0 && command.has(RUNS_QUEUE) && is_write(session, command);
         if (is_frozen_write || is_refused_by_loading(restrictions, command, args)) && !session.is_from_file() {
-            return Err(ReplyError::new(LOADING_DATA_SET));
+            return Err(Refusal::Loading);
         }
         if restrictions & restriction::LOADING != 0 && self.would_show_old_owners(command) {
-            return Err(ReplyError::new(LOADING_DATA_SET));
+            return Err(Refusal::Loading);
         }
         // In a transaction, a queued SELECT can still change the database. So EXEC checks it.
         if session.transaction.is_none() {
-            copy_check::check_database(session, command)?;
+            copy_check::check_database(session, command).map_err(Refusal::Request)?;
         }
         if restrictions & restriction::IS_REPLICA != 0 && !session.must_obey() {
             self.check_replica_state(session, command, args)?;
         }
         if restrictions & restriction::SAVE_FAILED != 0 && !session.must_obey() && is_write(session, command) {
-            return Err(ReplyError::new(SAVE_FAILED));
+            return Err(Refusal::SaveFailed);
         }
         Ok(())
     }
@@ -351,14 +352,12 @@ impl Admission<'_> {
     /// Returns true if the command describes the cluster, and the bus has not started. The owners in `nodes.conf` may be
     /// outdated, because a replica usually takes over meanwhile. Clients would then keep sending their commands here.
     fn would_show_old_owners(self, command: &Command) -> bool {
-        let subcommand = command.full_name.strip_prefix("cluster|");
-        matches!(subcommand, Some("slots" | "shards" | "nodes" | "replicas" | "slaves" | "info"))
-            && self.worker.engine.cluster.read(|state| state.has_started()) == Some(false)
+        command.has(SHOWS_OWNERS) && self.worker.engine.cluster.read(|state| state.has_started()) == Some(false)
     }
 
     /// Rejects writes on a read-only replica, and most commands on a replica that must not serve stale data. For EXEC,
     /// also checks the queued commands.
-    fn check_replica_state(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+    fn check_replica_state(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), Refusal> {
         let (is_read_only, is_stale) = (self.worker.config().replica_read_only, is_stale_replica(self.worker));
         let is_redirected = session.handle.has_flag(flag::FOLLOWS_REDIRECTS) && !self.worker.config().cluster_enabled;
         let check = |command: &Command, args: &[&[u8]]| {
@@ -366,14 +365,13 @@ impl Admission<'_> {
                 && (command.has(WRITE) || command.has(READONLY) && !session.reads_replicas)
                 && let Some(status) = self.worker.engine.replication.role.status()
             {
-                let text = format!("REDIRECT {}:{}", status.primary.host, status.primary.port);
-                return Err(ReplyError::Text(text.into()));
+                return Err(Refusal::OnlyOnPrimary(format!("{}:{}", status.primary.host, status.primary.port)));
             }
             let declares_writes = || command.has(RUNS_SCRIPT) && scripts::declares_writes(self.worker, command, args);
             if is_read_only && (command.has(WRITE) || declares_writes()) {
-                return Err(ReplyError::new(READ_ONLY_REPLICA));
+                return Err(Refusal::ReadOnlyReplica);
             }
-            if is_stale && !command.has(STALE) { Err(ReplyError::new(STALE_REPLICA)) } else { Ok(()) }
+            if is_stale && !command.has(STALE) { Err(Refusal::StaleReplica) } else { Ok(()) }
         };
         if command.spec.accepts(args.len()) {
             check(command, args)?;
@@ -387,7 +385,7 @@ impl Admission<'_> {
     #[cold]
     fn check_protected_command(&self, session: &Session, command: &Command) -> Result<(), ReplyError> {
         let config = self.worker.config();
-        let (name, option, allowed) = match command.full_name.starts_with("module") {
+        let (name, option, allowed) = match command.has(CHANGES_MODULES) {
             true => ("MODULE", "enable-module-command", config.enable_module_command),
             false => ("DEBUG", "enable-debug-command", config.enable_debug_command),
         };
@@ -409,14 +407,14 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<(), ReplyError> {
+    ) -> Result<(), Refusal> {
         match purpose {
             Purpose::Run if command.has(READONLY) => self.worker.evict_for_read(),
             Purpose::Run => self.worker.evict(),
             Purpose::Probe => {}
         }
         if self.worker.is_out_of_memory() && needs_memory(self.worker, session, command, args) {
-            return Err(ReplyError::new(OUT_OF_MEMORY));
+            return Err(Refusal::OutOfMemory);
         }
         Ok(())
     }
@@ -430,16 +428,7 @@ fn is_refused_by_loading(restrictions: u32, command: &Command, args: &[&[u8]]) -
         (false, true) => command.has(NO_ASYNC_LOADING),
         (true, true) => command.has(NO_ASYNC_LOADING | WRITE),
     };
-    let mut directives = args.iter().skip(2).step_by(2);
-    is_refused || command.full_name == "config|set" && directives.any(|name| is_read_only_while_loading(name))
-}
-
-/// Returns true if the command turns replies on, or makes the server send messages although replies are off. On the
-/// connection of a replica, these bytes would damage the replication stream.
-#[cold]
-fn causes_output(command: &Command) -> bool {
-    let name = command.full_name.as_str();
-    matches!(name, "client|reply" | "client|tracking" | "monitor" | "reset") || name.ends_with("subscribe")
+    is_refused || command.is_refused_by(restriction::LOADING, args)
 }
 
 /// Returns true if this replica has no link to its primary and must not serve stale data.
@@ -449,7 +438,7 @@ pub fn is_stale_replica(worker: &Worker) -> bool {
 }
 
 /// Returns an error if a primary has fewer good replicas than `min-replicas-to-write`.
-pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
+pub fn check_good_replicas(worker: &Worker) -> Result<(), Refusal> {
     if worker.engine.is_replica() {
         return Ok(());
     }
@@ -459,7 +448,7 @@ pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
         && lag_max_s > 0
         && !worker.engine.replication.replicas.has_good(replicas_min, clock::steady_ms(), lag_max_s)
     {
-        return Err(ReplyError::new("NOREPLICAS Not enough good replicas to write."));
+        return Err(Refusal::TooFewReplicas);
     }
     Ok(())
 }

@@ -386,7 +386,8 @@ fn check_migration(cx: &mut Cx<'_>, call: &BlockedCall, args: &[&[u8]]) -> Resul
         return Ok(());
     }
     let exists = |db, key: &[u8]| cx.keyspace.value_type(db, key).is_some();
-    redirect::check(cx.worker, cx.session, cx.command, args, exists).map(drop)
+    let checked = redirect::check(cx.worker, cx.session, cx.command, args, exists);
+    checked.map(drop).map_err(|unserved| unserved.into_reply(cx.engine(), &cx.session.handle))
 }
 
 /// Reserves log space for the effects of a command.

@@ -48,7 +48,7 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
     match result {
         Ok(()) => false,
         // The request runs again.
-        Err(_) if cx.keyspace.slots.skipped_busy_slot => false,
+        Err(_) if cx.keyspace.slots.rerun.is_some() => false,
         Err(error) => {
             cx.reply.truncate(start);
             cx.session.attachments.truncate(start);

@@ -1,7 +1,7 @@
 //! Finds the databases that a call uses, for users who may use only some databases.
 
 use super::registry::Command;
-use super::spec::category;
+use super::spec::{self, category};
 use crate::acl::databases::Databases;
 use crate::base::number::parse_i64;
 use crate::store::DbIndex;
@@ -12,20 +12,13 @@ pub(super) fn check(allowed: &Databases, command: &Command, args: &[&[u8]], db: 
     if *allowed == Databases::All {
         return Ok(());
     }
-    let (uses_current, named): (bool, Vec<usize>) = match command.full_name.as_str() {
-        "select" => (false, vec![1]),
-        "swapdb" => (false, vec![1, 2]),
-        "move" => (true, vec![2]),
-        "copy" => (true, (4..args.len()).filter(|at| args[at - 1].eq_ignore_ascii_case(b"DB")).collect()),
-        "cluster|getkeysinslot" | "cluster|countkeysinslot" => (true, Vec::new()),
-        "flushall"
-        | "trimslots"
-        | "cluster|flushslot"
-        | "cluster|migration"
-        | "cluster|migrateslots"
-        | "cluster|cancelslotmigrations"
-        | "cluster|syncslots" => return Err(0),
-        _ => {
+    let (uses_current, named): (bool, Vec<usize>) = match command.spec.databases {
+        spec::Databases::Selects => (false, vec![1]),
+        spec::Databases::Swaps => (false, vec![1, 2]),
+        spec::Databases::AlsoNamed(find) => (true, find(args)),
+        spec::Databases::Selected => (true, Vec::new()),
+        spec::Databases::All => return Err(0),
+        spec::Databases::OfKeys => {
             let uses_data = command.denying_categories() & (category::KEYSPACE | category::READ | category::WRITE) != 0;
             (uses_data || command.has_keys(), Vec::new())
         }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use super::dispatch::{BatchRunner, NotRun};
 use super::index_waits;
 use super::queue;
-use super::redirect;
+use super::redirect::Unserved;
+use super::refusal::Refusal;
 use super::registry::Command;
 use super::reply_memory;
 use super::request::Request;
@@ -19,7 +20,6 @@ use crate::engine::clients::session::SpaceWait;
 use crate::engine::locks::lock_timeout;
 use crate::engine::persistence_state::{SPACE_WAIT_MS_MAX, restriction};
 use crate::engine::{Session, Worker};
-use crate::resp::ReplyError;
 
 /// Why the next request of a client must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,31 +197,29 @@ impl BatchRunner<'_> {
         self.engine.slots.wait_for_migration(&session.handle).map(|generation| DelayReason::Migration { generation })
     }
 
-    /// Delays a request if the cause of its error will end soon. Otherwise rejects the request.
+    /// Decides about a request that this node of a cluster does not serve now.
     #[cold]
-    pub fn delay_or_reject(self, session: &Session, error: ReplyError) -> NotRun {
-        if error == redirect::KEYS_IN_FLIGHT {
-            return NotRun::Delayed(self.wait_for_migration(session).unwrap_or(SLOTS_BUSY));
+    pub fn on_unserved(self, session: &Session, unserved: Unserved) -> NotRun {
+        match unserved {
+            Unserved::Redirected(redirect) => NotRun::Redirected(redirect),
+            Unserved::Refused(refusal) => self.delay_or_refuse(session, refusal),
         }
-        if error == redirect::HANDING_OVER && !session.waits_for_locks() {
-            return NotRun::Delayed(HANDOVER);
-        }
-        if error.code() == "MISCONF" && self.may_wait_for_space(session) {
-            return NotRun::Delayed(DISK_FULL);
-        }
-        if self.is_temporary(&error, session) { NotRun::Delayed(SLOTS_BUSY) } else { NotRun::Rejected(error) }
     }
 
-    fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
-        match error.code() {
-            "BUSY" => session.is_from_primary() || session.slot_import().is_some(),
-            "LOADING" => self.may_wait_for_load(session),
-            "READONLY" | "MASTERDOWN" => self.engine.is_becoming_primary(),
-            "CLUSTERDOWN" if !session.waits_for_locks() && redirect::is_down(error) => {
-                self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true)
-            }
-            _ => false,
-        }
+    /// Delays a request if the reason for its refusal will end soon.
+    #[cold]
+    pub fn delay_or_refuse(self, session: &Session, refusal: Refusal) -> NotRun {
+        let is_cluster_up = || self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true);
+        let can_retry = !session.waits_for_locks();
+        NotRun::Delayed(match refusal {
+            Refusal::HandingOver if can_retry => HANDOVER,
+            Refusal::Log(_) if self.may_wait_for_space(session) => DISK_FULL,
+            Refusal::BusyScript { .. } if can_retry && session.must_obey() => SLOTS_BUSY,
+            Refusal::Loading if self.may_wait_for_load(session) => SLOTS_BUSY,
+            Refusal::ReadOnlyReplica | Refusal::StaleReplica if self.engine.is_becoming_primary() => SLOTS_BUSY,
+            Refusal::ClusterDown | Refusal::ClusterDownForWrites if can_retry && is_cluster_up() => SLOTS_BUSY,
+            _ => return NotRun::Refused(refusal),
+        })
     }
 
     /// Returns true if the disk is full and a checkpoint is about to free space. Stores a deadline for the request,

@@ -12,12 +12,13 @@ use std::sync::atomic::Ordering;
 
 use super::admission::{Admission, LateLogBytes};
 use super::blocking;
-use super::delays::DelayReason;
+use super::delays::{DelayReason, SLOTS_BUSY};
 use super::execute::{Output, RequestSizes};
 use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
-use super::redirect;
+use super::redirect::{self, Redirect};
+use super::refusal::Refusal;
 use super::registry::Command;
 use super::replication::copy_check;
 use super::replication::relay;
@@ -79,10 +80,12 @@ impl ResolvedRequest {
     }
 }
 
-/// Why a request did not run.
+/// What happens to a request that does not run now. Each check before the handler returns this as its error.
 pub(super) enum NotRun {
+    /// The request waits, and is then checked again.
     Delayed(DelayReason),
-    Rejected(ReplyError),
+    Redirected(Redirect),
+    Refused(Refusal),
 }
 
 impl Executor {
@@ -343,7 +346,7 @@ impl<'e> BatchRunner<'e> {
     ) -> Result<RawTicks, DelayReason> {
         let mut before = out.len();
         let result = match resolved.with_args(args) {
-            Err(unknown) => Err(NotRun::Rejected(unknown.error(args))),
+            Err(unknown) => Err(NotRun::Refused(Refusal::Request(unknown.error(args)))),
             Ok(request) => match self.admit(session, request) {
                 Err(not_run) => Err(not_run),
                 Ok(_) if request.is_for_queue(session) => self.enqueue(session, request, out),
@@ -357,9 +360,13 @@ impl<'e> BatchRunner<'e> {
         let ended = match result {
             Ok(ended) => ended,
             Err(NotRun::Delayed(reason)) => return Err(reason),
-            Err(NotRun::Rejected(error)) => {
-                self.reject_request(session, &resolved.command, args, &error, out);
-                clock::raw_ticks()
+            Err(NotRun::Redirected(redirect)) => {
+                let error = redirect.reply(self.engine, &session.handle);
+                self.reject_request(session, &resolved.command, args, &error, true, out)
+            }
+            Err(NotRun::Refused(refusal)) => {
+                let is_about_slots = refusal.is_about_slots();
+                self.reject_request(session, &resolved.command, args, &refusal.into(), is_about_slots, out)
             }
         };
         if session.is_asking
@@ -398,36 +405,46 @@ impl<'e> BatchRunner<'e> {
     fn admit(self, session: &mut Session, request: Request<'_>) -> Result<LateLogBytes, NotRun> {
         session.handle.last_command.store(request.command.id.0, Ordering::Relaxed);
         let admitted = Admission { worker: self.worker }.admit_request(session, request.command, request.args);
-        admitted.map_err(|error| self.on_admission_error(session, request, error))
+        admitted.map_err(|refusal| self.on_refusal(session, request, refusal))
     }
 
     /// Delays or rejects a request that was not admitted. If another node of the cluster serves the keys, the client is
     /// redirected to that node, whatever the state of this server is.
     #[cold]
-    fn on_admission_error(self, session: &Session, request: Request<'_>, error: ReplyError) -> NotRun {
-        /// The errors about the state of this server.
-        const STATE_ERRORS: &[&str] =
-            &["OOM", "MISCONF", "NOREPLICAS", "READONLY", "MASTERDOWN", "LOADING", "BUSY", "EXECABORT"];
-        let redirect = STATE_ERRORS.contains(&error.code()).then(|| self.check_redirect_unlocked(session, request));
-        self.delay_or_reject(session, redirect.and_then(Result::err).unwrap_or(error))
+    fn on_refusal(self, session: &Session, request: Request<'_>, refusal: Refusal) -> NotRun {
+        match refusal {
+            Refusal::Request(_) => NotRun::Refused(refusal),
+            _ => (self.check_redirect_unlocked(session, request).err())
+                .unwrap_or_else(|| self.delay_or_refuse(session, refusal)),
+        }
     }
 
     /// Queues a request for EXEC. Returns the current time.
     fn enqueue(self, session: &mut Session, request: Request<'_>, out: &mut Vec<u8>) -> Result<RawTicks, NotRun> {
-        self.check_redirect_unlocked(session, request).map_err(|error| self.delay_or_reject(session, error))?;
+        self.check_redirect_unlocked(session, request)?;
         session.enqueue(request.command.id.0, request.args);
         ReplyWriter::new(out, session.protocol).raw(b"+QUEUED\r\n");
         Ok(clock::raw_ticks())
     }
 
-    fn check_redirect_unlocked(self, session: &Session, request: Request<'_>) -> Result<(), ReplyError> {
+    fn check_redirect_unlocked(self, session: &Session, request: Request<'_>) -> Result<(), NotRun> {
         if !self.engine.cluster.is_enabled() || session.must_obey() {
             return Ok(());
         }
-        redirect::check_unlocked(self.worker, session, request.command, request.args)
+        let Request { command, args, .. } = request;
+        redirect::check_unlocked(self.worker, session, command, args).map_err(|unserved| {
+            // Without its locks, the request has not waited for MIGRATE. The other node may not have the key yet.
+            match redirect::slot_of(self.engine, session, command, args) {
+                Some(slot) if self.engine.slots.is_migrating(slot) => {
+                    NotRun::Delayed(self.wait_for_migration(session).unwrap_or(SLOTS_BUSY))
+                }
+                _ => self.on_unserved(session, unserved),
+            }
+        })
     }
 
-    /// Replies to a request that may not run, and counts the error.
+    /// Replies to a request that may not run, and counts the error. Returns the current time. EXEC replies with an
+    /// error about slots as it is, and wraps each other error.
     #[cold]
     fn reject_request(
         self,
@@ -435,8 +452,9 @@ impl<'e> BatchRunner<'e> {
         command: &Result<&'static Command, UnknownCommand>,
         args: &[&[u8]],
         error: &ReplyError,
+        is_about_slots: bool,
         out: &mut Vec<u8>,
-    ) {
+    ) -> RawTicks {
         session.set_transaction_error();
         session.steps = None;
         if let Ok(command) = command {
@@ -445,7 +463,7 @@ impl<'e> BatchRunner<'e> {
                 self.abort_transaction(session);
             }
         }
-        let is_abort = command.is_ok_and(|command| command.has(RUNS_QUEUE)) && !redirect::is_redirect(error);
+        let is_abort = command.is_ok_and(|command| command.has(RUNS_QUEUE)) && !is_about_slots;
         self.engine.statistics.count_error(if is_abort { "EXECABORT" } else { error.code() });
         copy_check::note_failure(session, command.ok(), args, error, false);
         let mut reply = ReplyWriter::new(out, session.protocol);
@@ -461,6 +479,7 @@ impl<'e> BatchRunner<'e> {
         } else {
             reply.error(error);
         }
+        clock::raw_ticks()
     }
 
     fn abort_transaction(self, session: &mut Session) {

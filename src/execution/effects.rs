@@ -124,7 +124,7 @@ pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
 #[cold]
 pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) -> ReplyError {
     if error == JournalError::Catalog {
-        return ReplyError::Text(format!("{}see the server log", catalog::WRITE_ERROR).into());
+        return ReplyError::server_state(format!("{}see the server log", catalog::WRITE_ERROR));
     }
     ReplyError::log_write_error(sink.and_then(EffectSink::stop_reason).or_else(|| Some(error.reason())))
 }

@@ -10,6 +10,7 @@ use super::call::run_handler;
 use super::context::{BlockMode, Cx};
 use super::delays::{Access, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
+use super::refusal::Refusal;
 use super::replication::{copy_check, relay, unacknowledged};
 use super::request::Request;
 use super::required_slots::RequiredSlots;
@@ -19,6 +20,7 @@ use super::statistics::{self, Traffic};
 use super::{blocking, effects, index_waits, key_events, reply_memory};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
+use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::propagation::feeds::Propagator;
@@ -54,7 +56,7 @@ impl<'e> BatchRunner<'e> {
     ) -> Result<RawTicks, NotRun> {
         let Request { command, args, .. } = request;
         let (mut exclusive_guard, mut unserved_keys, attached_before) = (None, Vec::new(), session.attachments.bytes());
-        let (failed, missed_slot) = {
+        let (failed, rerun) = {
             let (worker, engine) = (self.worker, self.engine);
             let mut cx = Cx {
                 worker,
@@ -80,7 +82,7 @@ impl<'e> BatchRunner<'e> {
             self.set_expiry_rules(&mut cx, request);
             let locked = self.lock(&mut cx, request, shared_guard, &mut exclusive_guard)?;
             let failed = self.run_locked(&mut cx, args, locked, late_log_bytes, reply_start, &mut unserved_keys)?;
-            (failed, cx.keyspace.slots.skipped_busy_slot)
+            (failed, cx.keyspace.slots.rerun)
         };
         // Relay the command while the global lock is still held. Then a thread with the exclusive lock sees both the
         // change and the relayed command, or neither.
@@ -94,14 +96,15 @@ impl<'e> BatchRunner<'e> {
                 None => self.worker.unserved_keys.borrow_mut().add(unserved_keys),
             }
         }
-        if missed_slot {
-            if reply_memory::is_waiting(session) {
-                return Err(NotRun::Delayed(reply_memory::RETRY));
-            } else if index_waits::take_next_step(session) {
-                return Err(NotRun::Delayed(index_waits::NEXT_STEP));
-            }
-            session.reserve_slots(&self.worker.engine).reserve_all_slots();
-            return Err(NotRun::Delayed(SLOTS_BUSY));
+        if let Some(rerun) = rerun {
+            return Err(NotRun::Delayed(match rerun {
+                Rerun::ReplyMemory => reply_memory::RETRY,
+                Rerun::NextStep => index_waits::NEXT_STEP,
+                Rerun::MissedSlot => {
+                    session.reserve_slots(&self.worker.engine).reserve_all_slots();
+                    SLOTS_BUSY
+                }
+            }));
         }
         let (ended, reply_bytes) =
             (clock::raw_ticks(), session.output_len(out).saturating_sub(*reply_start + attached_before));
@@ -209,7 +212,7 @@ impl<'e> BatchRunner<'e> {
             *unserved_keys = blocking::serve_blocked_clients(cx);
             key_events::publish_events(cx);
         }
-        if cx.keyspace.slots.skipped_busy_slot {
+        if cx.keyspace.slots.rerun.is_some() {
             cx.reply.truncate(*reply_start);
             cx.session.attachments.truncate(*reply_start);
         } else if let Some(term) = ack_term {
@@ -222,7 +225,7 @@ impl<'e> BatchRunner<'e> {
     #[cold]
     fn reserve_late(self, cx: &Cx<'_>, bytes: usize) -> Result<(), NotRun> {
         let reserved = self.worker.effect_sink().map_or(Ok(()), |sink| sink.reserve(self.worker.index, bytes));
-        reserved.map_err(|error| self.delay_or_reject(cx.session, effects::log_stopped_error(cx, error)))
+        reserved.map_err(|error| self.delay_or_refuse(cx.session, Refusal::Log(effects::log_stopped_error(cx, error))))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::context::Cx;
 use super::replication::copy_check;
-use super::spec::{RUNS_SCRIPT, WRITE};
+use super::spec::{ALLOWED_IN_MOVE, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::engine::cluster::slot_imports::SlotImport;
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
@@ -11,11 +11,10 @@ use crate::resp::ReplyError;
 /// Fails unless the import may run this command, which has locked its slots.
 pub(super) fn check_command(cx: &Cx<'_>, import: &SlotImport) -> Result<(), ReplyError> {
     let (locked, command) = (&cx.keyspace.slots, cx.command);
-    // The test of the flag avoids the comparison of names for most commands.
-    if !command.has(WRITE) && matches!(command.full_name.as_str(), "select" | "ping" | "multi" | "cluster|syncslots") {
+    if command.has(ALLOWED_IN_MOVE) {
         return Ok(());
     }
-    let is_write = command.has(WRITE) && !command.has(RUNS_SCRIPT) || command.full_name == "exec";
+    let is_write = command.has(WRITE) && !command.has(RUNS_SCRIPT) || command.has(RUNS_QUEUE);
     let is_limited = is_write && !locked.has_all_locked() && !locked.has_serial_lock();
     let slots = if is_limited { locked.touched_slots() } else { Default::default() };
     match !slots.is_empty() && slots.iter().all(|slot| import.slots.contains(*slot)) {

@@ -12,6 +12,7 @@ use super::request::Request;
 use super::spec::{RUNS_QUEUE, RUNS_SCRIPT};
 use super::{queue, scripts};
 use crate::engine::clients::session::Steps;
+use crate::engine::command_keyspace::Rerun;
 use crate::engine::search::LiveIndex;
 use crate::engine::{Session, Worker};
 
@@ -78,13 +79,7 @@ impl Cx<'_> {
             command_count: self.session.handle.commands_total.get(),
             count: self.steps().map_or(0, |steps| steps.count) + 1,
             index: live.identity(),
-            has_next: true,
         }));
-        self.keyspace.slots.skipped_busy_slot = true;
+        self.keyspace.slots.rerun = Some(Rerun::NextStep);
     }
-}
-
-/// Returns true once after each call of [`Cx::continue_later`].
-pub(super) fn take_next_step(session: &mut Session) -> bool {
-    session.steps.as_mut().is_some_and(|steps| std::mem::take(&mut steps.has_next))
 }

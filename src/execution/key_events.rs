@@ -5,7 +5,7 @@
 
 use super::context::Cx;
 use super::keys::{self, KeyRefs};
-use super::spec::{PUBSUB, READONLY, category};
+use super::spec::{KEEPS_CACHING, PUBSUB, READONLY, category};
 use crate::engine::command_keyspace::KeyChanges;
 use crate::engine::messages::notify;
 
@@ -53,7 +53,8 @@ pub fn track_reads(cx: &mut Cx<'_>, args: &[&[u8]]) {
         }
     }
     // CLIENT CACHING applies only to the next command or transaction.
-    if cx.session.transaction.is_none() && !cx.in_exec && !cx.command.full_name.starts_with("client|") {
+    let is_kept = cx.command.parent.is_some_and(|parent| super::registry::by_id(parent).has(KEEPS_CACHING));
+    if cx.session.transaction.is_none() && !cx.in_exec && !is_kept {
         tracking.has_caching_override = false;
     }
 }

@@ -16,6 +16,7 @@ use super::required_slots::{RequiredSlots, has_missed_slot, slots_with_serial_lo
 use super::spec::{CommandGroup, FOLLOWS_LINKS};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
@@ -90,7 +91,7 @@ impl Cx<'_> {
         // With all slots or the serial lock, a command has waited for the end of MIGRATE before it began.
         let has_waited = slots.has_all_locked() || slots.has_serial_lock();
         if !is_locked || !has_waited && slots.slot(id).state().has(SlotState::MIGRATING) {
-            slots.skipped_busy_slot = !self.in_exec;
+            slots.rerun = (!self.in_exec).then_some(Rerun::MissedSlot);
             return Err(BUSY);
         }
         if slots.slot(id).state().has(SlotState::REFUSED) { engine.slots.require_intact(id) } else { Ok(()) }

@@ -20,14 +20,6 @@ impl CommandId {
     }
 }
 
-/// The arguments of a command that are channels. The first channel follows the name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChannelArguments {
-    /// Index after the last channel. `None` means that all remaining arguments are channels.
-    pub end: Option<usize>,
-    pub are_patterns: bool,
-}
-
 /// A command: its row in the command table, and the data that is derived from it.
 pub struct Command {
     pub spec: &'static CommandSpec,
@@ -41,8 +33,6 @@ pub struct Command {
     pub categories: Categories,
     pub key_positions: KeyPositions,
     pub key_range: KeyRange,
-    /// The channels for which the user needs permission.
-    pub channels: Option<ChannelArguments>,
     /// The subcommands by name. Empty for most commands.
     pub(super) subcommand_index: NameIndex<CommandId>,
 }
@@ -57,6 +47,15 @@ impl Command {
     #[inline]
     pub fn needs_all_slots(&self, args: &[&[u8]]) -> bool {
         self.has(spec::ALL_SLOTS) || self.spec.needs_all_slots.is_some_and(|needs_all_slots| needs_all_slots(args))
+    }
+
+    /// Returns true if the row refuses this call while the server has this restriction.
+    pub fn is_refused_by(&self, restriction: u32, args: &[&[u8]]) -> bool {
+        self.spec.refused_calls.is_some_and(|(own, is_refused)| own == restriction && is_refused(args))
+    }
+
+    pub fn selects_database(&self) -> bool {
+        matches!(self.spec.databases, spec::Databases::Selects)
     }
 
     pub fn subcommands(&self) -> &'static [Command] {
@@ -137,30 +136,7 @@ fn build_command(
     let (key_range, key_positions, movable) = key_range_and_positions(spec.keys);
     let flags = spec.flags | if movable { spec::MOVABLE_KEYS } else { 0 };
     let categories = (spec.categories | implied_categories(flags, spec.categories)) & !spec.only_denied_by;
-    let channels = channel_arguments(&full_name);
-    Command {
-        spec,
-        id,
-        parent,
-        full_name,
-        flags,
-        categories,
-        key_positions,
-        key_range,
-        channels,
-        subcommand_index: sub_index,
-    }
-}
-
-/// Returns the channels for which a command needs permission. UNSUBSCRIBE needs none.
-fn channel_arguments(full_name: &str) -> Option<ChannelArguments> {
-    let (last, are_patterns) = match full_name {
-        "publish" | "spublish" => (Some(2), false),
-        "subscribe" | "ssubscribe" => (None, false),
-        "psubscribe" => (None, true),
-        _ => return None,
-    };
-    Some(ChannelArguments { end: last, are_patterns })
+    Command { spec, id, parent, full_name, flags, categories, key_positions, key_range, subcommand_index: sub_index }
 }
 
 fn implied_categories(flags: Flags, explicit: Categories) -> Categories {

@@ -14,6 +14,7 @@ use super::CommandLookup;
 use super::context::{BlockMode, Cx};
 use super::keys::{self, KeyPositions, KeyRefs};
 use super::registry::{self, Command};
+use super::spec::Databases;
 use super::spec::WRITE;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -297,12 +298,8 @@ impl EffectClassifier for CommandClassifier {
 
 /// Returns true if a command only accesses one key, in the selected database.
 fn changes_single_key(command: &Command) -> bool {
-    matches!(command.key_positions, KeyPositions::One(_))
-        && !CROSS_DATABASE_COMMANDS.contains(&command.full_name.as_str())
+    matches!(command.key_positions, KeyPositions::One(_)) && matches!(command.spec.databases, Databases::OfKeys)
 }
-
-/// Commands with one key that also access another database.
-const CROSS_DATABASE_COMMANDS: &[&str] = &["move"];
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@ use super::delays::DelayReason;
 use super::spec::{Flags, MODULE, READONLY, RUNS_SCRIPT, SCANS_SLOTS};
 use crate::base::clock;
 use crate::engine::clients::session::ReplyWait;
+use crate::engine::command_keyspace::Rerun;
 use crate::engine::{Engine, Session};
 
 /// Longest time that a read waits for memory. The clients that hold the memory may never read their replies.
@@ -36,13 +37,8 @@ pub(super) fn plan_retry(cx: &mut Cx<'_>) {
         // The whole size is unknown. With twice the size, few attempts are needed.
         let bytes = Some(refused_bytes.saturating_mul(2));
         cx.session.reply_wait = Some(ReplyWait { command_count, deadline_ms, bytes });
-        cx.keyspace.slots.skipped_busy_slot = true;
+        cx.keyspace.slots.rerun = Some(Rerun::ReplyMemory);
     }
-}
-
-/// Returns true if the last attempt of the request has planned a retry.
-pub(super) fn is_waiting(session: &Session) -> bool {
-    session.reply_wait.is_some_and(|wait| wait.bytes.is_some())
 }
 
 /// Returns true if the next request of the client has no room for its reply yet.

@@ -9,6 +9,7 @@ use super::context::Cx;
 use super::delays::{Access, HANDOVER, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
 use super::queue;
+use super::refusal::Refusal;
 use super::registry::Command;
 use super::request::Request;
 use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
@@ -19,7 +20,7 @@ use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
 use crate::engine::{Engine, OnExpired};
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 
 /// Returns true for a command that holds all slots only to look at them, such as KEYS, or INFO after it has found a slot
 /// busy.
@@ -177,7 +178,7 @@ impl<'e> BatchRunner<'e> {
     #[inline]
     fn check_cluster(self, cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
         if let Some(import) = cx.session.slot_import() {
-            return import_checks::check_command(cx, import).map_err(NotRun::Rejected);
+            return import_checks::check_command(cx, import).map_err(|error| NotRun::Refused(Refusal::Request(error)));
         }
         let is_restricted =
             self.engine.persistence.restrictions() & (restriction::CLUSTER_DOWN | restriction::IS_REPLICA) != 0;
@@ -201,12 +202,13 @@ impl<'e> BatchRunner<'e> {
         let exists = |db, key: &[u8]| keyspace.value_type(db, key).is_some();
         redirect::check(self.worker, session, cx.command, args, exists)
             .map(drop)
-            .map_err(|error| self.delay_or_reject(session, error))
+            .map_err(|unserved| self.on_unserved(session, unserved))
     }
 
     #[cold]
     fn reject_refused(self, slot: SlotId) -> NotRun {
-        NotRun::Rejected(self.engine.slots.require_intact(slot).err().unwrap_or(ReplyError::new("MISCONF")))
+        let error = self.engine.slots.require_intact(slot).err();
+        NotRun::Refused(Refusal::DamagedSlot(error.unwrap_or(ReplyError::server_state("MISCONF".into()))))
     }
 
     /// Like [`BatchRunner::check_slots`], for a command or a transaction that has locked all slots.
@@ -215,10 +217,12 @@ impl<'e> BatchRunner<'e> {
         if !self.engine.slots.has_refused() {
             return Ok(());
         }
-        check_refused_slots(self.engine, cx.command, args).map_err(NotRun::Rejected)?;
-        queue::requests(cx.session)
-            .try_for_each(|(command, args)| check_refused_slots(self.engine, command, &args))
-            .map_err(NotRun::Rejected)
+        check_refused_slots(self.engine, cx.command, args)
+            .and_then(|()| {
+                queue::requests(cx.session)
+                    .try_for_each(|(command, args)| check_refused_slots(self.engine, command, &args))
+            })
+            .map_err(|error| NotRun::Refused(Refusal::DamagedSlot(error)))
     }
 }
 
@@ -229,7 +233,8 @@ pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[
         return Ok(());
     }
     if command.has(ALL_SLOTS) && command.has(WRITE) {
-        return Err(ReplyError::new(
+        return Err(ReplyError::of_class(
+            ErrorClass::ServerState,
             "MISCONF Some slots are refused; flushing or swapping databases would lose them. INFO persistence lists \
              them.",
         ));
@@ -242,7 +247,7 @@ pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[
 /// Replies that a script is busy. Returns true, because the command has failed.
 #[cold]
 pub fn reply_busy(cx: &mut Cx<'_>) -> bool {
-    let error = scripts::busy_error(cx.engine());
+    let error = ReplyError::from(scripts::busy_refusal(cx.engine()));
     cx.reply.error(&error);
     super::replication::copy_check::note_failure(cx.session, Some(cx.command), &[], &error, false);
     cx.engine().statistics.count_error(error.code());

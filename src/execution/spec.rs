@@ -74,6 +74,29 @@ pub const PUBLISHES: Flags = 1 << 44;
 pub const KEEPS_KEYS: Flags = 1 << 45;
 /// Only in Cairn: a write that needs much memory for its calculation. Only its result counts for `maxmemory`.
 pub const CALCULATES: Flags = 1 << 46;
+/// Only in Cairn: the command is MULTI.
+pub const BEGINS_QUEUE: Flags = 1 << 47;
+/// Only in Cairn: turns replies on, or causes messages. These bytes would damage the stream to a replica.
+pub const CAUSES_OUTPUT: Flags = 1 << 48;
+/// Only in Cairn: shows the owners of slots. They may be outdated until the cluster bus has started.
+pub const SHOWS_OWNERS: Flags = 1 << 49;
+/// Only in Cairn: the argument after the subcommand is a slot, which this node must serve.
+pub const NAMES_SLOT: Flags = 1 << 50;
+/// Only in Cairn: with `PROTECTED`, the directive is `enable-module-command` instead of `enable-debug-command`.
+pub const CHANGES_MODULES: Flags = 1 << 51;
+/// Only in Cairn: the source of an atomic move may send the command, although it does not write.
+pub const ALLOWED_IN_MOVE: Flags = 1 << 52;
+/// Only in Cairn: in a replication stream, the command only checks the link.
+pub const CHECKS_LINK: Flags = 1 << 53;
+/// Only in Cairn: changes each of its keys independently of the others.
+pub const PER_KEY: Flags = 1 << 54;
+/// Only in Cairn: empties or swaps whole databases.
+pub const REPLACES_DATABASES: Flags = 1 << 55;
+/// Only in Cairn: its subcommands do not end the choice of CLIENT CACHING.
+pub const KEEPS_CACHING: Flags = 1 << 56;
+/// Only in Cairn: with `RUNS_SCRIPT`, the first argument is the SHA1 of a script or the name of a function.
+pub const NAMES_SHA: Flags = 1 << 57;
+pub const NAMES_FUNCTION: Flags = 1 << 58;
 
 /// Only in Cairn: the arguments after the key are ranks. Used to prefetch elements.
 pub const BY_RANK: Flags = 1 << 38;
@@ -272,6 +295,33 @@ pub type NeedsAllSlots = fn(args: &[&[u8]]) -> bool;
 /// Returns true if a call needs an index that is being built.
 pub type WaitsForIndex = fn(worker: &Worker, args: &[&[u8]]) -> bool;
 
+/// Returns true if a call is refused, although the flags of its row allow it.
+pub type IsRefused = fn(args: &[&[u8]]) -> bool;
+
+/// The databases that a command uses.
+#[derive(Clone, Copy)]
+pub enum Databases {
+    /// The selected database, if the command has keys or its categories say that it uses data.
+    OfKeys,
+    /// The selected database, although the command has no keys.
+    Selected,
+    /// The first argument becomes the selected database.
+    Selects,
+    /// The databases in the first two arguments.
+    Swaps,
+    /// The selected database, and those in the arguments whose indexes the function returns.
+    AlsoNamed(fn(args: &[&[u8]]) -> Vec<usize>),
+    All,
+}
+
+/// The arguments that are channels for which the user needs permission. The first channel follows the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channels {
+    First,
+    All,
+    Patterns,
+}
+
 /// One row of the command table. `arity` is the number of arguments, including the names of command and subcommand. A
 /// negative arity is a minimum: -2 means two or more.
 #[derive(Clone, Copy)]
@@ -295,6 +345,10 @@ pub struct CommandSpec {
     pub needs_all_slots: Option<NeedsAllSlots>,
     /// A transaction with this command does not begin while this function returns true.
     pub waits_for_index: Option<WaitsForIndex>,
+    /// A bit of `restriction`, and the calls that are refused while it is set.
+    pub refused_calls: Option<(u32, IsRefused)>,
+    pub databases: Databases,
+    pub channels: Option<Channels>,
     pub tips: &'static [&'static str],
     /// Pairs of a version and what changed in it, oldest first.
     pub history: &'static [(&'static str, &'static str)],
@@ -330,6 +384,9 @@ impl CommandSpec {
             key_finder: None,
             needs_all_slots: None,
             waits_for_index: None,
+            refused_calls: None,
+            databases: Databases::OfKeys,
+            channels: None,
             tips: &[],
             history: &[],
             deprecated: None,
@@ -369,6 +426,18 @@ impl CommandSpec {
 
     pub const fn waits_for_index_if(self, waits: WaitsForIndex) -> Self {
         CommandSpec { waits_for_index: Some(waits), ..self }
+    }
+
+    pub const fn refused_if(self, restriction: u32, is_refused: IsRefused) -> Self {
+        CommandSpec { refused_calls: Some((restriction, is_refused)), ..self }
+    }
+
+    pub const fn databases(self, databases: Databases) -> Self {
+        CommandSpec { databases, ..self }
+    }
+
+    pub const fn channels(self, channels: Channels) -> Self {
+        CommandSpec { channels: Some(channels), ..self }
     }
 
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {

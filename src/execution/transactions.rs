@@ -7,7 +7,7 @@ use super::context::{CommandResult, Cx};
 use super::effects;
 use super::queue;
 use super::replication::copy_check;
-use super::spec::{ADMIN, RUNS_SCRIPT, WRITE};
+use super::spec::{ADMIN, CommandGroup, RUNS_SCRIPT, WRITE};
 use super::statistics::{self, Traffic};
 use super::undo::undo_if_refused;
 use crate::base::clock;
@@ -54,7 +54,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
 /// early if the transaction has to wait.
 fn delay_bus_if_needed(cx: &mut Cx<'_>) {
     let cluster = &cx.engine().cluster;
-    if cx.command.has(ADMIN) && cx.command.full_name.starts_with("cluster|") && cluster.is_enabled() {
+    if cx.command.has(ADMIN) && cx.command.spec.group == CommandGroup::Cluster && cluster.is_enabled() {
         cx.bus_delay.get_or_insert_with(|| cluster.delay_bus());
     }
 }

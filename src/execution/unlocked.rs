@@ -4,6 +4,7 @@
 
 use super::context::Cx;
 use crate::base::key_slot::SlotId;
+use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 
@@ -28,7 +29,7 @@ impl Cx<'_> {
         if self.keyspace.slots.lock_one(SlotId::of_key(key), || timeout.keep_waiting()) && self.has_served_slot() {
             Ok(result)
         } else {
-            self.keyspace.slots.skipped_busy_slot = true;
+            self.keyspace.slots.rerun = Some(Rerun::MissedSlot);
             Err(SlotLost)
         }
     }

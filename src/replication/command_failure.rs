@@ -10,24 +10,9 @@
 //!
 //! If a write can give different data on the primary, the replica does not stop. It takes a full sync instead.
 
-use cairn_json::Error;
-
 use crate::config::Config;
 use crate::config::choices::PropagationError;
-use crate::resp::ReplyError;
-
-/// Codes of errors that depend on the state of the server, and not on the command.
-const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
-/// Codes of errors that depend only on the data. If a script gets such an error here, it also got it on the server that
-/// first ran the script.
-const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
-/// Errors of commands that need a database that this server does not have.
-const DATABASE_ERRORS: [&str; 4] = [
-    "ERR DB index is out of range",
-    "ERR SELECT is not allowed in cluster mode",
-    "ERR MOVE is not allowed in cluster mode",
-    "ERR Copying to another database is not allowed in cluster mode",
-];
+use crate::resp::{ErrorClass, ReplyError};
 
 /// A command that failed here, although it succeeded on the primary, or on the server that wrote the imported file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,18 +40,15 @@ pub enum FailureCause {
 }
 
 impl FailureCause {
-    /// Returns the cause of an error. Returns `None` for one of the [`DATA_CODES`] in a script, which is no failure.
+    /// Returns the cause of an error. An error about the data is no failure in a script, because the script also got
+    /// it on the server that first ran it.
     pub fn of(error: &ReplyError, is_in_script: bool) -> Option<FailureCause> {
-        if is_in_script && DATA_CODES.contains(&error.code()) {
-            None
-        } else if SERVER_STATE_CODES.contains(&error.code()) {
-            Some(FailureCause::ServerState)
-        } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
-            Some(FailureCause::MissingDatabase)
-        } else if error.bytes().starts_with(Error::OtherMeaning.to_string().as_bytes()) {
-            Some(FailureCause::OtherMeaning)
-        } else {
-            Some(FailureCause::Command)
+        match error.class() {
+            Some(ErrorClass::Data) if is_in_script => None,
+            Some(ErrorClass::ServerState) => Some(FailureCause::ServerState),
+            Some(ErrorClass::MissingDatabase) => Some(FailureCause::MissingDatabase),
+            Some(ErrorClass::OtherMeaning) => Some(FailureCause::OtherMeaning),
+            Some(ErrorClass::Data | ErrorClass::OutOfMemory) | None => Some(FailureCause::Command),
         }
     }
 }
@@ -143,14 +125,16 @@ mod tests {
 
     #[test]
     fn the_error_shows_the_cause() {
-        for (text, is_in_script, cause) in [
-            ("BUSY a script runs", true, Some(FailureCause::ServerState)),
-            ("BUSYKEY the key exists", false, Some(FailureCause::Command)),
-            ("BUSYKEY the key exists", true, None),
-            ("ERR DB index is out of range", false, Some(FailureCause::MissingDatabase)),
-            ("ERR syntax error", true, Some(FailureCause::Command)),
+        for (error, is_in_script, cause) in [
+            (ReplyError::log_write_error(None), true, Some(FailureCause::ServerState)),
+            (ReplyError::WrongType, false, Some(FailureCause::Command)),
+            (ReplyError::WrongType, true, None),
+            (ReplyError::NO_DATABASE, false, Some(FailureCause::MissingDatabase)),
+            (ReplyError::Syntax, true, Some(FailureCause::Command)),
+            // A script can choose any text for its error.
+            (ReplyError::Bytes(b"BUSY with a job".to_vec()), false, Some(FailureCause::Command)),
         ] {
-            assert_eq!(FailureCause::of(&ReplyError::new(text), is_in_script), cause, "{text}");
+            assert_eq!(FailureCause::of(&error, is_in_script), cause, "{error:?}");
         }
     }
 }

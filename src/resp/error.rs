@@ -1,9 +1,23 @@
 //! Error replies with the exact texts of Redis.
 //!
 //! Command handlers return a [`ReplyError`]. The first word of the text is the error code, which INFO errorstats
-//! counts.
+//! counts. The server itself decides by the [`ErrorClass`] of an error, never by its text.
 
 use std::borrow::Cow;
+
+/// What the server must know about an error to react to it. Most errors have no class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorClass {
+    /// The server cannot run the command now, for example because its disk is full. Another server can.
+    ServerState,
+    OutOfMemory,
+    /// The error depends only on the data, for example on the type of a key. Each copy of the data gives it.
+    Data,
+    /// The command needs a database that this server does not have.
+    MissingDatabase,
+    /// The command is a write that can have another result on the server that ran it first.
+    OtherMeaning,
+}
 
 /// An error reply. The text does not include the leading `-` and the line end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,17 +35,43 @@ pub enum ReplyError {
     Text(Cow<'static, str>),
     /// A text that contains bytes from a client. They may be invalid UTF-8.
     Bytes(Vec<u8>),
+    /// A text with its code, for an error that has a class.
+    Classified(ErrorClass, Cow<'static, [u8]>),
     /// The error of a command that a script called. The statistics already include it.
     AlreadyCounted(Vec<u8>),
 }
 
 impl ReplyError {
+    pub const NO_DATABASE: ReplyError =
+        ReplyError::of_class(ErrorClass::MissingDatabase, "ERR DB index is out of range");
     pub(crate) const WAITAOF_WITHOUT_LOG: ReplyError =
         ReplyError::new("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
 
     /// Creates an error from its text. The text starts with the code, for example `ERR`.
     pub const fn new(text: &'static str) -> ReplyError {
         ReplyError::Text(Cow::Borrowed(text))
+    }
+
+    /// Like [`ReplyError::new`], with a class.
+    pub const fn of_class(class: ErrorClass, text: &'static str) -> ReplyError {
+        ReplyError::Classified(class, Cow::Borrowed(text.as_bytes()))
+    }
+
+    pub fn with_class(self, class: ErrorClass) -> ReplyError {
+        ReplyError::Classified(class, self.bytes().to_vec().into())
+    }
+
+    pub fn class(&self) -> Option<ErrorClass> {
+        match self {
+            ReplyError::WrongType => Some(ErrorClass::Data),
+            ReplyError::Classified(class, _) => Some(*class),
+            _ => None,
+        }
+    }
+
+    /// Creates an error about the state of the server. The text starts with the code, for example `MISCONF`.
+    pub fn server_state(text: String) -> ReplyError {
+        ReplyError::Classified(ErrorClass::ServerState, text.into_bytes().into())
     }
 
     pub fn wrong_arity(full_name: &str) -> ReplyError {
@@ -45,7 +85,7 @@ impl ReplyError {
     /// The error for writes while the log cannot be written.
     pub fn log_write_error(reason: Option<String>) -> ReplyError {
         let reason = reason.unwrap_or_default();
-        ReplyError::Text(format!("MISCONF Errors writing to the AOF file: {reason}").into())
+        ReplyError::server_state(format!("MISCONF Errors writing to the AOF file: {reason}"))
     }
 
     /// Creates the reply of an EXEC that runs none of its commands.
@@ -76,6 +116,7 @@ impl ReplyError {
             ReplyError::NoSuchKey => b"ERR no such key",
             ReplyError::NotAuthenticated => b"NOAUTH Authentication required.",
             ReplyError::Text(text) => text.as_bytes(),
+            ReplyError::Classified(_, bytes) => bytes,
             ReplyError::Bytes(bytes) | ReplyError::AlreadyCounted(bytes) => bytes,
         }
     }

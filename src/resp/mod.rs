@@ -4,5 +4,5 @@ pub mod error;
 pub mod parser;
 pub mod reply;
 
-pub use error::ReplyError;
+pub use error::{ErrorClass, ReplyError};
 pub use reply::{Protocol, ReplyWriter, write_command};

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::error::ReplyError;
+use super::error::{ErrorClass, ReplyError};
 use crate::base::budget::{ReplyRoom, with_spare_capacity};
 use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, DoubleText, append_digits, append_measurement};
 
@@ -95,7 +95,8 @@ enum Limit<'a> {
 }
 
 const TOO_LARGE_FOR_SCRIPT: ReplyError = ReplyError::new("ERR the reply is too large for the memory limit of scripts");
-const TOO_LARGE_FOR_BUDGET: ReplyError = ReplyError::new(
+const TOO_LARGE_FOR_BUDGET: ReplyError = ReplyError::of_class(
+    ErrorClass::OutOfMemory,
     "OOM the reply does not fit into the memory beside the data. Read it in parts, or raise 'maxmemory'.",
 );
 

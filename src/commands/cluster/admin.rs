@@ -288,7 +288,7 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         require_intact(cx, slot)?;
     }
     let has_keys = cx.keyspace.slot_len_in_all_databases(slot) > 0;
-    if cx.keyspace.slots.skipped_busy_slot {
+    if cx.keyspace.slots.rerun.is_some() {
         // A long command holds the slot lock, so the keys were not counted. Change nothing now: this command must run
         // again.
         return Ok(());

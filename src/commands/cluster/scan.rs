@@ -14,8 +14,10 @@ use crate::base::sha1;
 use crate::cluster::Topology;
 use crate::commands::generic::scan::{ScanPage, slot_of_pattern};
 use crate::commands::generic::scan_options::{ExtraOption, ScanOptions};
+use crate::execution::Refusal;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::redirect;
+use crate::execution::redirect::Unserved;
 use crate::resp::ReplyError;
 
 /// For each slot, the lowest number whose text has this slot.
@@ -110,8 +112,8 @@ fn scan_from(
 ) -> Result<Option<Cursor>, ReplyError> {
     match redirect::check_read(cx.engine(), topology, cx.session, cx.command, cursor.slot) {
         // The keys stay here until the handover has ended.
-        Err(error) if error == redirect::HANDING_OVER => {}
-        checked => checked?,
+        Ok(()) | Err(Unserved::Refused(Refusal::HandingOver)) => {}
+        Err(unserved) => return Err(unserved.into_reply(cx.engine(), &cx.session.handle)),
     }
     let (fingerprint, mut slot) = (own_fingerprint(cx), cursor.slot);
     let mut position = u32::try_from(cursor.position).ok().filter(|_| cursor.fingerprint == fingerprint).unwrap_or(0);

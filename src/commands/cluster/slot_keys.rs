@@ -6,8 +6,10 @@ use crate::cluster::moves::protocol::parse_ranges;
 use crate::commands::arguments::{parse_count, parse_integer};
 use crate::commands::generic::{flush_slots, free_databases, is_lazy_flush, with_database};
 use crate::engine::CommandKeyspace;
+use crate::execution::Refusal;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::redirect;
+use crate::execution::redirect::Unserved;
 use crate::resp::ReplyError;
 
 /// Returns up to `count` keys of a slot in the selected database.
@@ -57,8 +59,8 @@ pub fn flushslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !cx.session.must_obey() {
         match redirect::check(cx.worker, cx.session, cx.command, args, |_, _| true) {
             // The handover has begun after this command, and waits for it.
-            Err(error) if error == redirect::HANDING_OVER => {}
-            checked => drop(checked?),
+            Ok(_) | Err(Unserved::Refused(Refusal::HandingOver)) => {}
+            Err(unserved) => return Err(unserved.into_reply(cx.engine(), &cx.session.handle)),
         }
     }
     remove_keys(cx, &[slot], is_lazy)

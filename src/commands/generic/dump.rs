@@ -15,13 +15,13 @@ use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::rdb::RdbDialect;
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::access_clock::ClockFormat;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
 use crate::types::features::Feature;
 
-const TARGET_EXISTS: ReplyError = ReplyError::new("BUSYKEY Target key name already exists.");
+const TARGET_EXISTS: ReplyError = ReplyError::of_class(ErrorClass::Data, "BUSYKEY Target key name already exists.");
 /// RESTORE accepts strings of this length in a payload, even if `proto-max-bulk-len` is lower. The reason is that such
 /// a string can be compressed, or contain many elements.
 const UNPACKED_BYTES_MAX: u64 = 1 << 30;

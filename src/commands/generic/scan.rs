@@ -9,6 +9,7 @@
 use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
 use crate::base::glob;
 use crate::base::key_slot::{SLOT_COUNT, SlotId, hashed_part};
+use crate::engine::command_keyspace::Rerun;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyWriter;
 use crate::store::entry_table::SHORT_CURSOR_BITS;
@@ -127,7 +128,7 @@ pub fn randomkey(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let slots = &cx.keyspace.slots;
     if key.is_none() && !slots.has_all_locked() && !slots.waits_for_locks && cx.keyspace.key_count() > 0 {
         // Other clients may have renamed all keys during the search. So the request runs again with all slots.
-        cx.keyspace.slots.skipped_busy_slot = true;
+        cx.keyspace.slots.rerun = Some(Rerun::MissedSlot);
     }
     require_complete(cx, None)?;
     cx.reply.bulk_or_null(key.as_deref());

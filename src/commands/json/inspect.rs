@@ -6,7 +6,7 @@ use super::reading::{Extent, Reading, Root, Stop, read};
 use super::replies::{write_each, write_length};
 use super::{NO_ARRAY, NO_KEY, NO_PATH, NOT_A_STRING, limits, parse_index};
 use crate::execution::{CommandResult, Cx};
-use crate::resp::{Protocol, ReplyError, ReplyWriter};
+use crate::resp::{ErrorClass, Protocol, ReplyError, ReplyWriter};
 
 const NO_OBJECT: ReplyError = ReplyError::new("ERR Path does not exist or not an object");
 
@@ -103,7 +103,7 @@ pub fn arrlen(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// JSON.OBJLEN key [path]
 pub fn objlen(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let other_type = ReplyError::new("WRONGTYPE wrong type of path value - expected object");
+    let other_type = ReplyError::of_class(ErrorClass::Data, "WRONGTYPE wrong type of path value - expected object");
     let failures = Failures { no_key: Some(NO_OBJECT), legacy_no_key: None, no_value: None, other_type };
     inspect(cx, args, (failures, Extent::Header), |reply, value| {
         value.as_object().map(|object| write_length(reply, object.len()))
@@ -129,7 +129,7 @@ pub fn arrindex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let wanted = Parsed::new(args[3], &limits(cx)).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))?;
     let index = |at: usize| args.get(at).map_or(Ok(0), |text| parse_index(text));
     let (start, end) = (index(4)?, index(5)?);
-    let other_type = ReplyError::new("WRONGTYPE wrong type of path value - expected array");
+    let other_type = ReplyError::of_class(ErrorClass::Data, "WRONGTYPE wrong type of path value - expected array");
     let failures =
         Failures { no_key: Some(NO_PATH), legacy_no_key: Some(NO_PATH), no_value: Some(NO_PATH), other_type };
     inspect(cx, args, (failures, Extent::Content), move |reply, value| {

@@ -25,7 +25,7 @@ use crate::base::number::parse_i64;
 use crate::engine::CommandKeyspace;
 use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::ValueType;
 use crate::types::json::root_of;
 
@@ -36,12 +36,14 @@ const OTHER_TYPE: ReplyError = ReplyError::new("Existing key has wrong Redis typ
 const NO_KEY: ReplyError = ReplyError::new("ERR could not perform this operation on a key that doesn't exist");
 const NO_PATH: ReplyError = ReplyError::new("ERR Path does not exist");
 const NO_ARRAY: ReplyError = ReplyError::new("ERR Path does not exist or not an array");
-const NOT_A_STRING: ReplyError = ReplyError::new("WRONGTYPE wrong type of path value - expected string");
+const NOT_A_STRING: ReplyError =
+    ReplyError::of_class(ErrorClass::Data, "WRONGTYPE wrong type of path value - expected string");
 
 impl From<Error> for ReplyError {
     #[cold]
     fn from(error: Error) -> ReplyError {
-        ReplyError::Text(error.to_string().into())
+        let reply = ReplyError::Text(error.to_string().into());
+        if error == Error::OtherMeaning { reply.with_class(ErrorClass::OtherMeaning) } else { reply }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Both commands need all slots unless a script is busy. So they wait until each running script has ended or is busy.
 
 use crate::engine::script::busy_scripts::KillError;
-use crate::execution::scripts::busy_error;
+use crate::execution::scripts::busy_refusal;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -24,7 +24,7 @@ fn kill(cx: &mut Cx<'_>, functions: bool) -> CommandResult {
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the \
              script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
         ),
-        KillError::WrongKind => busy_error(cx.engine()),
+        KillError::WrongKind => busy_refusal(cx.engine()).into(),
     })?;
     cx.reply.ok();
     Ok(())

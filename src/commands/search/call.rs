@@ -22,8 +22,8 @@ use crate::engine::pool::{Pool, Queue};
 use crate::engine::search::SlotAccess;
 use crate::engine::search::cursors::Owner;
 use crate::engine::search::query_memory::{QUERY_TOO_LARGE, QueryMemory, Role};
+use crate::execution::Refusal;
 use crate::execution::acl_check::AllowedKeys;
-use crate::execution::admission::OUT_OF_MEMORY;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
@@ -68,7 +68,7 @@ fn query(cx: &mut Cx<'_>, args: &[&[u8]], kind: Kind) -> CommandResult {
 pub(super) fn check_memory(cx: &Cx<'_>, kind: Kind) -> CommandResult {
     let may_fail = matches!(kind, Kind::Search | Kind::Aggregate | Kind::Hybrid);
     match may_fail && cx.config().search_on_oom == OnFullMemory::Fail && cx.worker.is_out_of_memory() {
-        true => Err(ReplyError::new(OUT_OF_MEMORY)),
+        true => Err(Refusal::OutOfMemory.into()),
         false => Ok(()),
     }
 }
@@ -365,7 +365,7 @@ fn run(
         let runner = &mut Runner { engine, access, is_cancelled: &|| false, memory };
         return match memory::run_job(|| work(runner, args, &mut cx.reply)) {
             // After a busy slot, the command runs again with all slots.
-            _ if cx.keyspace.slots.skipped_busy_slot => Ok(()),
+            _ if cx.keyspace.slots.rerun.is_some() => Ok(()),
             Err(Stop::Interrupted) if memory.is_short() => Err(QUERY_TOO_LARGE),
             outcome => outcome.map_err(Stop::into_error),
         };

@@ -16,13 +16,17 @@ use crate::engine::Engine;
 use crate::engine::search::cursors::{Cursor, NoRoom, Unread};
 use crate::engine::search::query_memory::Role;
 use crate::execution::{CommandResult, Cx};
-use crate::resp::{ReplyError, ReplyWriter};
+use crate::resp::{ErrorClass, ReplyError, ReplyWriter};
 
 const ROWS_PER_READ: usize = 1000;
-const CURSORS_TOO_LARGE: ReplyError =
-    ReplyError::new("OOM the cursors need more memory than maxmemory leaves for them. Read or delete the open ones");
-const CURSOR_DROPPED: ReplyError =
-    ReplyError::new("OOM the cursor has ended, because the data needed its memory. Repeat the query");
+const CURSORS_TOO_LARGE: ReplyError = ReplyError::of_class(
+    ErrorClass::OutOfMemory,
+    "OOM the cursors need more memory than maxmemory leaves for them. Read or delete the open ones",
+);
+const CURSOR_DROPPED: ReplyError = ReplyError::of_class(
+    ErrorClass::OutOfMemory,
+    "OOM the cursor has ended, because the data needed its memory. Repeat the query",
+);
 
 #[derive(Clone, Copy)]
 pub(super) struct CursorOptions {

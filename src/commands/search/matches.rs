@@ -10,13 +10,15 @@ use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
 use crate::engine::search::{LiveIndex, SlotAccess, SlotBusy};
 use crate::execution::Cx;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 
 pub(super) const REFUSED_SLOTS: ReplyError =
-    ReplyError::new("MISCONF Some slots are refused, so the index lacks their keys");
+    ReplyError::of_class(ErrorClass::ServerState, "MISCONF Some slots are refused, so the index lacks their keys");
 
-const NO_ROOM: ReplyError =
-    ReplyError::new("OOM the index does not fit into the memory. Raise 'maxmemory', delete keys, or drop the index");
+const NO_ROOM: ReplyError = ReplyError::of_class(
+    ErrorClass::OutOfMemory,
+    "OOM the index does not fit into the memory. Raise 'maxmemory', delete keys, or drop the index",
+);
 
 /// The reason why a query has ended without a reply.
 pub(super) enum Stop {
@@ -134,7 +136,7 @@ pub(super) fn keys_up_to(cx: &mut Cx<'_>, live: &Arc<LiveIndex>, last_id: u64) -
     let prefers_scan = !live.is_complete() && last_id == u64::MAX && !engine.slots.has_refused();
     let mut keys: Vec<Vec<u8>> = match (!prefers_scan).then(&mut read_documents) {
         Some(Ok(keys)) => keys,
-        Some(Err(Stop::Failed(error))) if error.code() != "OOM" => return Err(error),
+        Some(Err(Stop::Failed(error))) if error.class() != Some(ErrorClass::OutOfMemory) => return Err(error),
         // An index that lacks memory must still be able to go with its keys.
         Some(Err(Stop::Failed(_))) | None => {
             live.scan_keys(engine, last_id, &mut access).expect("the command holds all slots")

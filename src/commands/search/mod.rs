@@ -58,7 +58,7 @@ pub use suggestions::{suggestion_add, suggestion_del, suggestion_get, suggestion
 pub use temporary::{expire, remove_idle_indexes};
 
 use crate::execution::{CommandResult, Cx};
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::indexer::INDEXED_DB;
 
 const NO_INDEX: ReplyError = ReplyError::new("Unknown index name");
@@ -71,7 +71,8 @@ impl From<DefinitionError> for ReplyError {
 
 impl From<QueryError> for ReplyError {
     fn from(error: QueryError) -> ReplyError {
-        ReplyError::Text(error.to_string().into())
+        let reply = ReplyError::Text(error.to_string().into());
+        if error == QueryError::DocumentTooLarge { reply.with_class(ErrorClass::OutOfMemory) } else { reply }
     }
 }
 

@@ -7,7 +7,7 @@ use super::peek;
 use crate::base::user_data;
 use crate::commands::redis_copies::{flag_imported_key, is_imported, note_other_result, report};
 use crate::execution::Cx;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 
 /// Returns true if a primary has accepted this write, or if it comes from a file that Redis wrote.
 pub(super) fn is_accepted(cx: &Cx<'_>) -> bool {
@@ -28,6 +28,7 @@ pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
     };
     let (meaning, key) = (cairn_json::Error::OtherMeaning, user_data::shown(key));
     ReplyError::Text(format!("{meaning}. For the key \"{key}\" on this server, {reason}").into())
+        .with_class(ErrorClass::OtherMeaning)
 }
 
 /// Handles an error inside the reply of TS.MADD. A primary sends only accepted samples, and a file has only these.

@@ -73,9 +73,9 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         engine.memory.budget.set_maxmemory(new.maxmemory);
         Ok(())
     });
-    changed.map_err(|error| {
-        let code = if error == ConfigSetError::Loading { "LOADING" } else { "ERR" };
-        ReplyError::Text(format!("{code} {error}").into())
+    changed.map_err(|error| match error {
+        ConfigSetError::Loading => ReplyError::server_state(format!("LOADING {error}")),
+        _ => ReplyError::Text(format!("ERR {error}").into()),
     })?;
     if sets_policy(args) {
         cx.keyspace.convert_access_clocks(old_clock);

@@ -7,7 +7,7 @@ use crate::commands::server::command::write_help;
 use crate::engine::messages::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::stream::{ConsumerGroup, Stream, StreamEntries, StreamId};
 use crate::store::{CollectionValue, ValueType};
 
@@ -19,6 +19,7 @@ const KEY_MUST_EXIST: ReplyError = ReplyError::new(
 /// Returns the error for a missing group.
 pub fn no_such_group(key: &[u8], group: &[u8]) -> ReplyError {
     parse::quote_two(["NOGROUP No such consumer group '", "' for key name '", "'"], group, key)
+        .with_class(ErrorClass::Data)
 }
 
 /// Options of XGROUP CREATE and SETID after the ID.
@@ -103,7 +104,7 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         (u64::from(added && !makes_stream), added)
     })?;
     if added != Some(true) {
-        return Err(ReplyError::new("BUSYGROUP Consumer Group name already exists"));
+        return Err(ReplyError::of_class(ErrorClass::Data, "BUSYGROUP Consumer Group name already exists"));
     }
     cx.keyspace.notify(notify::STREAM, "xgroup-create", key);
     cx.reply.ok();

@@ -2,7 +2,7 @@
 
 use crate::commands::arguments::parse_integer;
 use crate::execution::Cx;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::stream::{NewId, StreamBlockLimits, StreamId};
 
 const INVALID_ID: ReplyError = ReplyError::new("ERR Invalid stream ID specified as stream command argument");
@@ -64,7 +64,7 @@ pub fn block_limits(cx: &Cx<'_>) -> StreamBlockLimits {
 
 /// Returns the error for a missing key or group. `after` is the text after the group name.
 pub fn no_group_error(key: &[u8], group: &[u8], after: &str) -> ReplyError {
-    quote_two(["NOGROUP No such key '", "' or consumer group '", after], key, group)
+    quote_two(["NOGROUP No such key '", "' or consumer group '", after], key, group).with_class(ErrorClass::Data)
 }
 
 /// Returns an error with the text `texts[0] + first + texts[1] + second + texts[2]`.

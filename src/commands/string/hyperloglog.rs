@@ -6,12 +6,13 @@ use crate::engine::propagation::effect::effect_bytes_for_request;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::{must_propagate_result, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::store::StringEncoding;
 use crate::store::hyperloglog::{self as hll, CorruptHyperloglog, REGISTER_COUNT};
 
-const CORRUPT: ReplyError = ReplyError::new("INVALIDOBJ Corrupted HLL object detected");
-const NOT_HYPERLOGLOG: ReplyError = ReplyError::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPT: ReplyError = ReplyError::of_class(ErrorClass::Data, "INVALIDOBJ Corrupted HLL object detected");
+const NOT_HYPERLOGLOG: ReplyError =
+    ReplyError::of_class(ErrorClass::Data, "WRONGTYPE Key is not a valid HyperLogLog string value.");
 
 impl From<CorruptHyperloglog> for ReplyError {
     fn from(_: CorruptHyperloglog) -> ReplyError {

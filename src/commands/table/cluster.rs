@@ -56,7 +56,7 @@ pub static ROWS: &[CommandSpec] = &[
             admin_row("bumpepoch", 2, cluster::bumpepoch)
                 .doc("3.0.0", "Raises the configuration epoch.", "O(1)")
                 .tips(NONDETERMINISTIC),
-            admin_row("cancelslotmigrations", 2, cluster::cancelslotmigrations).doc(
+            admin_row("cancelslotmigrations", 2, cluster::cancelslotmigrations).databases(Databases::All).doc(
                 "9.0.0",
                 "Cancels the moves of slots from this node.",
                 "O(N), N: moves",
@@ -66,6 +66,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(NONDETERMINISTIC)
                 .args(NODE_ID),
             row("countkeysinslot", 3, SCANS_SLOTS, cluster::countkeysinslot)
+                .databases(Databases::Selected)
                 .doc("3.0.0", "Counts the keys in a slot.", "O(1)")
                 .args(&[integer("slot")]),
             admin_row("delslots", -3, cluster::delslots)
@@ -81,10 +82,11 @@ pub static ROWS: &[CommandSpec] = &[
                 CommandGroup::Cluster,
                 "flushslot",
                 -3,
-                WRITE | ADMIN | NO_ASYNC_LOADING | ALL_SLOTS,
+                WRITE | ADMIN | NO_ASYNC_LOADING | ALL_SLOTS | NAMES_SLOT,
                 KEYSPACE,
                 cluster::flushslot,
             )
+            .databases(Databases::All)
             .doc("9.1.0", "Deletes every key in a slot.", "O(N), N: keys in the slot")
             .args(&[integer("slot"), one_of("flush-type", &[word("async", "ASYNC"), word("sync", "SYNC")]).optional()]),
             row("flushslots", 2, ADMIN | NO_ASYNC_LOADING | ALL_SLOTS, cluster::flushslots).doc(
@@ -96,6 +98,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("3.0.0", "Removes a node from the list of known nodes.", "O(1)")
                 .args(NODE_ID),
             row("getkeysinslot", 4, SCANS_SLOTS, cluster::getkeysinslot)
+                .databases(Databases::Selected)
                 .doc("3.0.0", "Lists keys in a slot.", "O(N), N: keys asked for")
                 .tips(NONDETERMINISTIC)
                 .args(&[integer("slot"), integer("count")]),
@@ -103,7 +106,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("9.0.0", "Lists the running and the recent moves of slots.", "O(N), N: moves")
                 .tips(NONDETERMINISTIC),
             row("help", 2, LOADING, cluster::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
-            row("info", 2, LOADING, cluster::info)
+            row("info", 2, LOADING | SHOWS_OWNERS, cluster::info)
                 .doc("3.0.0", "Returns the state of the cluster.", "O(1)")
                 .tips(NONDETERMINISTIC),
             row("keyslot", 3, LOADING, cluster::keyslot)
@@ -118,19 +121,21 @@ pub static ROWS: &[CommandSpec] = &[
                 integer("cluster-bus-port").since("4.0.0").optional(),
             ]),
             admin_row("migrateslots", -4, cluster::migrateslots)
+                .databases(Databases::All)
                 .doc("9.0.0", "Moves slots of this node to other nodes.", "O(N), N: slots")
                 .args(MOVES),
             admin_row("migration", -4, cluster::migration)
+                .databases(Databases::All)
                 .doc("8.4.0", "Moves slots to this node, or shows or cancels moves.", "O(N), N: slots or moves")
                 .args(MIGRATION),
             row("myid", 2, LOADING, cluster::myid).doc("3.0.0", "Returns the ID of this node.", "O(1)"),
             row("myshardid", 2, LOADING, cluster::myshardid)
                 .doc("7.2.0", "Returns the ID of this node's shard.", "O(1)")
                 .tips(NONDETERMINISTIC),
-            row("nodes", 2, LOADING, cluster::nodes)
+            row("nodes", 2, LOADING | SHOWS_OWNERS, cluster::nodes)
                 .doc("3.0.0", "Lists the nodes as this one sees them.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
-            row("replicas", 3, ADMIN | LOADING, cluster::replicas)
+            row("replicas", 3, ADMIN | LOADING | SHOWS_OWNERS, cluster::replicas)
                 .doc("5.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .tips(NONDETERMINISTIC)
                 .args(NODE_ID),
@@ -167,10 +172,10 @@ pub static ROWS: &[CommandSpec] = &[
                     ),
                     integer("timeout").token("TIMEOUT").since("8.0.0").optional(),
                 ]),
-            row("shards", 2, LOADING, cluster::shards)
+            row("shards", 2, LOADING | SHOWS_OWNERS, cluster::shards)
                 .doc("7.0.0", "Lists the shards with their slots and nodes.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
-            row("slaves", 3, ADMIN | LOADING, cluster::replicas)
+            row("slaves", 3, ADMIN | LOADING | SHOWS_OWNERS, cluster::replicas)
                 .doc("3.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .deprecated("5.0.0", "`CLUSTER REPLICAS`")
                 .tips(NONDETERMINISTIC)
@@ -197,15 +202,13 @@ pub static ROWS: &[CommandSpec] = &[
                         .token("ORDERBY"),
                     ],
                 )]),
-            row("slots", 2, LOADING, cluster::slots)
+            row("slots", 2, LOADING | SHOWS_OWNERS, cluster::slots)
                 .doc("3.0.0", "Lists ranges of slots with their nodes.", "O(N), N: nodes")
                 .deprecated("7.0.0", "`CLUSTER SHARDS`")
                 .tips(NONDETERMINISTIC),
-            admin_row("syncslots", -3, valkey_stream::syncslots).doc(
-                "9.0.0",
-                "Used between nodes that move slots.",
-                "O(1)",
-            ),
+            row("syncslots", -3, ADMIN | NO_ASYNC_LOADING | ALLOWED_IN_MOVE, valkey_stream::syncslots)
+                .databases(Databases::All)
+                .doc("9.0.0", "Used between nodes that move slots.", "O(1)"),
         ]),
     CommandSpec::new(
         CommandGroup::Cluster,
@@ -239,6 +242,7 @@ pub static ROWS: &[CommandSpec] = &[
         KEYSPACE | DANGEROUS,
         cluster::trimslots,
     )
+    .databases(Databases::All)
     .doc("8.4.0", "Deletes the keys in slots of other shards.", "O(N), N: keys in the slots")
     .args(TRIMMED_RANGES),
 ];

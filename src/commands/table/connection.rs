@@ -10,10 +10,6 @@ const fn row(name: &'static str, arity: i16, flags: Flags, categories: Categorie
     CommandSpec::new(CommandGroup::Connection, name, arity, flags, categories, handler)
 }
 
-const fn container(name: &'static str) -> CommandSpec {
-    CommandSpec::container(CommandGroup::Connection, name)
-}
-
 const CLIENT_TYPES: &[ArgSpec] = &[
     word("normal", "NORMAL"),
     word("master", "MASTER").since("3.2.0"),
@@ -54,12 +50,15 @@ const CLIENT_FILTERS: &[ArgSpec] = &[
     one_of("not-client-type", CLIENT_TYPES).token("NOT-TYPE").since("9.0.0").optional(),
 ];
 
+const CLIENT: CommandSpec =
+    CommandSpec { flags: KEEPS_CACHING, ..CommandSpec::container(CommandGroup::Connection, "client") };
+
 pub static ROWS: &[CommandSpec] = &[
     row("auth", -2, NOSCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, CONNECTION, connection::auth)
         .doc("1.0.0", "Logs the connection in.", "O(N), N: passwords of the user")
         .history(&[("6.0.0", "A username can be given (ACL).")])
         .args(&[string("username").since("6.0.0").optional(), string("password")]),
-    container("client").doc("2.4.0", "Commands about client connections.", "Depends on the subcommand").subcommands(&[
+    CLIENT.doc("2.4.0", "Commands about client connections.", "Depends on the subcommand").subcommands(&[
         row("caching", 3, NOSCRIPT | LOADING | STALE, CONNECTION, tracking::caching)
             .doc("6.0.0", "Sets whether the keys of the next command are tracked.", "O(1)")
             .args(&[one_of("mode", &[word("yes", "YES"), word("no", "NO")])]),
@@ -129,7 +128,7 @@ pub static ROWS: &[CommandSpec] = &[
                 integer("timeout"),
                 one_of("mode", &[word("write", "WRITE"), word("all", "ALL")]).since("6.2.0").optional(),
             ]),
-        row("reply", 3, NOSCRIPT | LOADING | STALE, CONNECTION, client::reply)
+        row("reply", 3, NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, CONNECTION, client::reply)
             .doc("3.2.0", "Turns replies to this connection on, off, or off for one command.", "O(1)")
             .args(&[one_of("action", &[word("on", "ON"), word("off", "OFF"), word("skip", "SKIP")])]),
         row("setinfo", 4, NOSCRIPT | LOADING | STALE, CONNECTION, client::setinfo)
@@ -140,7 +139,7 @@ pub static ROWS: &[CommandSpec] = &[
             .doc("2.6.9", "Sets the name of the connection.", "O(1)")
             .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
             .args(&[string("connection-name")]),
-        row("tracking", -3, NOSCRIPT | LOADING | STALE, CONNECTION, tracking::tracking)
+        row("tracking", -3, NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, CONNECTION, tracking::tracking)
             .doc("6.0.0", "Turns invalidation messages for keys on or off.", "O(1), some options cost more")
             .args(&[
                 one_of("status", &[word("on", "ON"), word("off", "OFF")]),
@@ -183,7 +182,7 @@ pub static ROWS: &[CommandSpec] = &[
             ],
         )
         .optional()]),
-    row("ping", -1, FAST | ALLOWED_IN_PUBSUB, CONNECTION, connection::ping)
+    row("ping", -1, FAST | ALLOWED_IN_PUBSUB | ALLOWED_IN_MOVE | CHECKS_LINK, CONNECTION, connection::ping)
         .doc("1.0.0", "Replies, so that a client can test the connection.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .args(&[string("message").optional()]),
@@ -199,12 +198,13 @@ pub static ROWS: &[CommandSpec] = &[
     row(
         "reset",
         1,
-        NOSCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY | NEVER_QUEUED | ALLOWED_IN_PUBSUB,
+        NOSCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY | NEVER_QUEUED | ALLOWED_IN_PUBSUB | CAUSES_OUTPUT,
         CONNECTION,
         connection::reset,
     )
     .doc("6.2.0", "Restores the initial state of the connection.", "O(1)"),
-    row("select", 2, LOADING | STALE | FAST, CONNECTION, connection::select)
+    row("select", 2, LOADING | STALE | FAST | ALLOWED_IN_MOVE, CONNECTION, connection::select)
+        .databases(Databases::Selects)
         .doc("1.0.0", "Changes the connection's database.", "O(1)")
         .args(&[integer("index")]),
 ];

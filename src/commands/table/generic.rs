@@ -46,8 +46,14 @@ pub const RESTORE_HISTORY: &[(&str, &str)] =
 pub const RESTORE_COMPLEXITY: &str =
     "O(N) for a collection, N: its elements, O(N*log(N)) for a sorted set; O(1) for a short string";
 
+/// Returns the indexes of the arguments that follow the option DB of COPY.
+fn db_options(args: &[&[u8]]) -> Vec<usize> {
+    (4..args.len()).filter(|at| args[at - 1].eq_ignore_ascii_case(b"DB")).collect()
+}
+
 pub static ROWS: &[CommandSpec] = &[
     row("copy", -3, WRITE | DENYOOM, KEYSPACE, generic::copy)
+        .databases(Databases::AlsoNamed(db_options))
         .doc("6.2.0", "Copies a value to another key.", "O(N) for a collection, N: its elements; O(1) for a string")
         .keys(&[key_at(1, RO | ACCESS), key_at(2, OW | UPDATE)])
         .args(&[
@@ -56,7 +62,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("destination-db").token("DB").optional(),
             word("replace", "REPLACE").optional(),
         ]),
-    row("del", -2, WRITE, KEYSPACE, generic::del)
+    row("del", -2, WRITE | PER_KEY, KEYSPACE, generic::del)
         .doc("1.0.0", "Deletes keys.", "O(N), N: keys; for one that holds a collection O(M), M: its elements")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RM | DELETE)])
@@ -141,6 +147,7 @@ pub static ROWS: &[CommandSpec] = &[
             key("keys", 1).display("key").token("KEYS").since("3.0.6").optional().multiple(),
         ]),
     row("move", -3, WRITE | FAST, KEYSPACE, generic::move_key)
+        .databases(Databases::AlsoNamed(|_| vec![2]))
         .doc("1.0.0", "Moves a key to another database.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | UPDATE)])
         .args(&[key("key", 0), integer("db"), word("replace", "REPLACE").optional()]),
@@ -284,7 +291,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the type of the value at a key.", "O(1)")
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
-    row("unlink", -2, WRITE | FAST, KEYSPACE, generic::unlink)
+    row("unlink", -2, WRITE | FAST | PER_KEY, KEYSPACE, generic::unlink)
         .doc(
             "4.0.0",
             "Deletes keys and frees large values in the background.",

@@ -9,14 +9,16 @@ const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> 
     CommandSpec::new(CommandGroup::PubSub, name, arity, flags, 0, handler)
 }
 
-const SUBSCRIBE_FLAGS: Flags = PUBSUB | NOSCRIPT | LOADING | STALE | ALLOWED_IN_PUBSUB;
+const SUBSCRIBE_FLAGS: Flags = PUBSUB | NOSCRIPT | LOADING | STALE | ALLOWED_IN_PUBSUB | CAUSES_OUTPUT;
 const PUBLISH_FLAGS: Flags = PUBSUB | LOADING | STALE | FAST | MAY_REPLICATE | PUBLISHES;
 
 pub static ROWS: &[CommandSpec] = &[
     row("psubscribe", -2, SUBSCRIBE_FLAGS, pubsub::psubscribe)
+        .channels(Channels::Patterns)
         .doc("2.0.0", "Subscribes to the channels that match patterns.", "O(N), N: patterns given")
         .args(&[pattern("pattern").multiple()]),
     row("publish", 3, PUBLISH_FLAGS, pubsub::publish)
+        .channels(Channels::First)
         .doc(
             "2.0.0",
             "Sends a message to a channel.",
@@ -53,14 +55,17 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.0.0", "Unsubscribes from patterns.", "O(N), N: patterns that end")
         .args(&[pattern("pattern").optional().multiple()]),
     row("spublish", 3, PUBLISH_FLAGS, pubsub::spublish)
+        .channels(Channels::First)
         .doc("7.0.0", "Sends a message to a shard channel.", "O(N), N: subscribers of the channel")
         .keys(&[key_at(1, NOT_KEY)])
         .args(&[string("shardchannel"), string("message")]),
     row("ssubscribe", -2, SUBSCRIBE_FLAGS, pubsub::ssubscribe)
+        .channels(Channels::All)
         .doc("7.0.0", "Subscribes to shard channels.", "O(N), N: shard channels given")
         .keys(&[keys_from(1, 1, NOT_KEY)])
         .args(&[string("shardchannel").multiple()]),
     row("subscribe", -2, SUBSCRIBE_FLAGS, pubsub::subscribe)
+        .channels(Channels::All)
         .doc("2.0.0", "Subscribes to channels.", "O(N), N: channels given")
         .args(&[string("channel").multiple()]),
     row("sunsubscribe", -1, SUBSCRIBE_FLAGS, pubsub::sunsubscribe)

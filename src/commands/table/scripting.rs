@@ -47,19 +47,19 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("7.0.0", "Runs a Lua script that does not write.", DEPENDS_ON_SCRIPT)
         .keys(READ_KEYS)
         .args(SCRIPT_ARGS),
-    run_row("evalsha", MAY_REPLICATE)
+    run_row("evalsha", MAY_REPLICATE | NAMES_SHA)
         .doc("2.6.0", "Runs a cached Lua script by its SHA1 digest.", DEPENDS_ON_SCRIPT)
         .keys(WRITTEN_KEYS)
         .args(SHA_ARGS),
-    run_row("evalsha_ro", READONLY)
+    run_row("evalsha_ro", READONLY | NAMES_SHA)
         .doc("7.0.0", "Runs a cached Lua script that does not write, by its SHA1 digest.", DEPENDS_ON_SCRIPT)
         .keys(READ_KEYS)
         .args(SHA_ARGS),
-    run_row("fcall", MAY_REPLICATE)
+    run_row("fcall", MAY_REPLICATE | NAMES_FUNCTION)
         .doc("7.0.0", "Calls a function.", DEPENDS_ON_FUNCTION)
         .keys(WRITTEN_KEYS)
         .args(FUNCTION_ARGS),
-    run_row("fcall_ro", READONLY)
+    run_row("fcall_ro", READONLY | NAMES_FUNCTION)
         .doc("7.0.0", "Calls a function that does not write.", DEPENDS_ON_FUNCTION)
         .keys(READ_KEYS)
         .args(FUNCTION_ARGS),

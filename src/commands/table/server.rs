@@ -6,6 +6,8 @@ use crate::commands::server::{
     command, config, debug, hot_keys, info, latency, lolwut, memory, module, persistence, slow_log,
 };
 use crate::commands::{generic, replication, server};
+use crate::config::is_read_only_while_loading;
+use crate::engine::persistence_state::restriction;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;
@@ -112,6 +114,9 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("2.8.0", "Writes the current configuration to the configuration file.", "O(1)")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
             row("set", -4, ADMIN | NOSCRIPT | LOADING | STALE | KEEPS_KEYS, 0, config::set)
+                .refused_if(restriction::LOADING, |args| {
+                    args.iter().skip(2).step_by(2).any(|name| is_read_only_while_loading(name))
+                })
                 .needs_all_slots_if(config::sets_policy)
                 .doc("2.0.0", "Changes directives while the server runs.", "O(N), N: directives")
                 .history(&[("7.0.0", "Accepts several directives.")])
@@ -133,13 +138,15 @@ pub static ROWS: &[CommandSpec] = &[
             word("abort", "ABORT").optional(),
             integer("milliseconds").token("TIMEOUT").optional(),
         ]),
-    row("flushall", -1, WRITE | ALL_SLOTS, KEYSPACE | DANGEROUS, generic::flushall)
+    row("flushall", -1, WRITE | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushall)
+        .databases(Databases::All)
         .doc("1.0.0", "Deletes every key of every database.", "O(N), N: keys in all databases")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .args(&[one_of("flush-type", &[word("async", "ASYNC").since("4.0.0"), word("sync", "SYNC").since("6.2.0")])
             .optional()]),
-    row("flushdb", -1, WRITE | ALL_SLOTS, KEYSPACE | DANGEROUS, generic::flushdb)
+    row("flushdb", -1, WRITE | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushdb)
+        .databases(Databases::Selected)
         .doc("1.0.0", "Deletes every key of the database.", "O(N), N: keys in the database")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -238,21 +245,21 @@ pub static ROWS: &[CommandSpec] = &[
         row("list", 2, ADMIN | NOSCRIPT, 0, module::list)
             .doc("4.0.0", "Lists the modules that are loaded.", "O(N), N: modules")
             .tips(&["nondeterministic_output_order"]),
-        row("load", -3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED, 0, module::load)
+        row("load", -3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED | CHANGES_MODULES, 0, module::load)
             .doc("4.0.0", "Loads a module.", "O(1)")
             .args(&[string("path"), string("arg").optional().multiple()]),
-        row("loadex", -3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED, 0, module::load)
+        row("loadex", -3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED | CHANGES_MODULES, 0, module::load)
             .doc("7.0.0", "Loads a module with a configuration.", "O(1)")
             .args(&[
                 string("path"),
                 block("configs", &[string("name"), string("value")]).token("CONFIG").optional().multiple_token(),
                 string("args").token("ARGS").optional().multiple(),
             ]),
-        row("unload", 3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED, 0, module::unload)
+        row("unload", 3, NO_ASYNC_LOADING | ADMIN | NOSCRIPT | PROTECTED | CHANGES_MODULES, 0, module::unload)
             .doc("4.0.0", "Unloads a module.", "O(1)")
             .args(&[string("name")]),
     ]),
-    row("monitor", 1, ADMIN | NOSCRIPT | LOADING | STALE, 0, server::monitor).doc(
+    row("monitor", 1, ADMIN | NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, 0, server::monitor).doc(
         "1.0.0",
         "Streams every command that the server runs.",
         "",
@@ -261,7 +268,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.8.0", "Continues the replication stream, or starts a full sync.", "")
         .needs_all_slots_if(replication::is_failover_request)
         .args(&[string("replicationid"), integer("offset")]),
-    row("replconf", -1, ADMIN | NOSCRIPT | LOADING | STALE | ALLOW_BUSY, 0, replication::replconf)
+    row("replconf", -1, ADMIN | NOSCRIPT | LOADING | STALE | ALLOW_BUSY | CHECKS_LINK, 0, replication::replconf)
         .doc("3.0.0", "Sends the options and the offset of a replica to the primary.", "O(1)")
         .system(),
     row("replicaof", 3, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | STALE | ALL_SLOTS, 0, replication::replicaof)
@@ -284,6 +291,7 @@ pub static ROWS: &[CommandSpec] = &[
         "O(N), N: keys in all databases",
     ),
     row("shutdown", -1, ADMIN | NOSCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY, 0, server::shutdown)
+        .refused_if(restriction::BUSY_SCRIPT, |args| !args.iter().any(|word| word.eq_ignore_ascii_case(b"nosave")))
         .doc(
             "1.0.0",
             "Saves the data if so configured, and stops the server.",
@@ -318,7 +326,8 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("2.2.12", "Empties the slow log.", "O(N), N: entries")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
         ]),
-    row("swapdb", 3, WRITE | FAST | ALL_SLOTS, KEYSPACE | DANGEROUS, generic::swapdb)
+    row("swapdb", 3, WRITE | FAST | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::swapdb)
+        .databases(Databases::Swaps)
         .doc("4.0.0", "Exchanges two databases.", "O(N), N: clients that watch or wait for keys of either")
         .args(&[integer("index1"), integer("index2")]),
     row("sync", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0, replication::sync).doc(

@@ -127,7 +127,7 @@ pub static ROWS: &[CommandSpec] = &[
         .tips(&["request_policy:multi_shard"])
         .keys(&[keys_from(1, 1, RO | ACCESS)])
         .args(&[key("key", 0).multiple()]),
-    row("mset", -3, WRITE | DENYOOM, STRING, string::mset)
+    row("mset", -3, WRITE | DENYOOM | PER_KEY, STRING, string::mset)
         .doc("1.0.1", "Sets several strings at once.", "O(N), N: keys")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .keys(&[keys_from(1, 2, OW | UPDATE)])

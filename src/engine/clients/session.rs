@@ -227,8 +227,6 @@ pub(crate) struct Steps {
     pub(crate) command_count: u64,
     pub(crate) count: usize,
     pub(crate) index: IndexIdentity,
-    /// True if the running step has asked for another one.
-    pub(crate) has_next: bool,
 }
 
 /// The wait of one request for the memory of its reply.

@@ -82,14 +82,14 @@ impl Slots {
     /// arguments must call this.
     pub fn require_intact(&self, id: SlotId) -> Result<(), ReplyError> {
         let text = self.has_refused().then(|| self.refusal(id)).flatten();
-        text.map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
+        text.map_or(Ok(()), |text| Err(ReplyError::server_state(text)))
     }
 
     /// Like [`Slots::require_intact`], for all slots. A slot can be refused while a command visits other slots. So call
     /// this after the visit.
     pub fn require_all_intact(&self) -> Result<(), ReplyError> {
         let text = self.has_refused().then(|| self.refused.lock().first().map(refusal_text)).flatten();
-        text.map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
+        text.map_or(Ok(()), |text| Err(ReplyError::server_state(text)))
     }
 
     // ---- migrating slots ----------------------------------------------------------------------------------------

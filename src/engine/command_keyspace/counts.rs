@@ -104,7 +104,7 @@ impl CommandKeyspace<'_> {
                 chosen = Some(id);
             }
         }
-        if !self.slots.skipped_busy_slot {
+        if self.slots.rerun.is_none() {
             db_slots.keys_bound.store(largest.max(ListedKeys::DB_KEYS_MAX) as u64, Ordering::Relaxed);
         }
         chosen

@@ -32,6 +32,17 @@ enum SlotGuards<'a> {
     All(Box<[Option<SlotGuard<'a>>]>),
 }
 
+/// Why a request must run again from its start. Its reply is dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rerun {
+    /// The command has missed a busy slot, so its result is incomplete. It runs again with all slots.
+    MissedSlot,
+    /// Its reply does not fit into the memory yet.
+    ReplyMemory,
+    /// The command works in steps, and has ended one of them. Its changes stay.
+    NextStep,
+}
+
 pub struct LockedSlots<'a> {
     keyspace: &'a Keyspace,
     guards: SlotGuards<'a>,
@@ -43,8 +54,7 @@ pub struct LockedSlots<'a> {
     serial_guard: Option<SerialGuard<'a>>,
     /// True if a scan of all slots waits for each locked slot. If false, the scan gives up after a short timeout.
     pub waits_for_locks: bool,
-    /// True if a scan has skipped a slot. Then its result is incomplete, and the command must run again.
-    pub skipped_busy_slot: bool,
+    pub rerun: Option<Rerun>,
 }
 
 impl<'a> LockedSlots<'a> {
@@ -57,7 +67,7 @@ impl<'a> LockedSlots<'a> {
             has_observers: false,
             serial_guard: None,
             waits_for_locks: true,
-            skipped_busy_slot: false,
+            rerun: None,
         }
     }
 
@@ -285,7 +295,7 @@ impl<'a> LockedSlots<'a> {
         if self.has_any_locked() {
             return work(self.slot(id));
         }
-        if self.skipped_busy_slot {
+        if self.rerun.is_some() {
             return R::default();
         }
         let mut timeout = LockTimeout::for_slots(&NOT_BUSY);
@@ -293,7 +303,7 @@ impl<'a> LockedSlots<'a> {
         match self.keyspace.slot(id).try_lock_while(|| waits_for_locks || timeout.keep_waiting()) {
             Some(mut slot) => work(&mut slot),
             None => {
-                self.skipped_busy_slot = true;
+                self.rerun = Some(Rerun::MissedSlot);
                 R::default()
             }
         }
@@ -308,7 +318,9 @@ impl<'a> LockedSlots<'a> {
         assert!(!self.has_any_locked(), "a command that counts keys holds all slots or none");
         let mut timeout = LockTimeout::for_slots(&NOT_BUSY);
         let keep_waiting = || self.waits_for_locks || timeout.keep_waiting();
-        self.skipped_busy_slot = self.skipped_busy_slot || !self.keyspace.counts.read(first, totals, keep_waiting);
+        if self.rerun.is_none() && !self.keyspace.counts.read(first, totals, keep_waiting) {
+            self.rerun = Some(Rerun::MissedSlot);
+        }
     }
 
     /// Like [`LockedSlots::with_slot`], for changes of keys. Calls the observers first.

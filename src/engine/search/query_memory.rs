@@ -12,11 +12,11 @@ use cairn_search::QueryError;
 use crate::base::budget::{Budget, Lease, Refusal};
 use crate::base::{clock, memory};
 use crate::engine::Engine;
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 
 pub const QUERY_TOO_LARGE_TEXT: &str =
     "OOM the query needs more memory than maxmemory leaves for it. Ask for fewer results";
-pub const QUERY_TOO_LARGE: ReplyError = ReplyError::new(QUERY_TOO_LARGE_TEXT);
+pub const QUERY_TOO_LARGE: ReplyError = ReplyError::of_class(ErrorClass::OutOfMemory, QUERY_TOO_LARGE_TEXT);
 
 /// A query needs no lease for this many bytes.
 const FREE_BYTES: u64 = 64 << 10;

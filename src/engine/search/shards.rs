@@ -15,7 +15,7 @@ use crate::cluster::ports::ClientAddress;
 use crate::cluster::{ClusterState, NodeId, Topology};
 use crate::engine::Engine;
 use crate::engine::pool::{Pool, Pools};
-use crate::resp::{ReplyError, write_command};
+use crate::resp::{ErrorClass, ReplyError, write_command};
 
 /// Limit for the commands that wait for the same shards at the same time. Further ones wait for a thread.
 const COORDINATORS_MAX: usize = 64;
@@ -33,6 +33,8 @@ impl From<ShardError> for ReplyError {
             ShardError::Unavailable(reason) => {
                 ReplyError::Text(format!("CLUSTERDOWN A shard does not answer. {reason}").into())
             }
+            // Another server sends only the text of its error.
+            ShardError::Failed(error) if error.code() == "OOM" => error.with_class(ErrorClass::OutOfMemory),
             ShardError::Failed(error) => error,
         }
     }

@@ -7,7 +7,7 @@ use super::{Admission, Purpose};
 use crate::base::clock;
 use crate::engine::Session;
 use crate::engine::clients::{ClientHandle, Peer};
-use crate::execution::{redirect, registry};
+use crate::execution::{Refusal, registry};
 use crate::resp::ReplyError;
 
 const TOO_FEW_ACKS: ReplyError = ReplyError::new("NOACKS Too few replicas acknowledge writes.");
@@ -26,7 +26,7 @@ impl Admission<'_> {
         self.check_resources(Purpose::Probe, &session, set, &[b"SET", b"key", b"value"])?;
         // The other steps come after the admission: the checks of the slot, and the wait for acknowledgements.
         if engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(false) {
-            return Err(redirect::DOWN);
+            return Err(Refusal::ClusterDown.into());
         }
         engine.slots.require_all_intact()?;
         if self.lacks_acks() {

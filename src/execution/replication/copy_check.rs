@@ -9,7 +9,7 @@ use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::execution::context::Cx;
 use crate::execution::keys::KeyPositions;
 use crate::execution::registry::Command;
-use crate::execution::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{ADMIN, Databases, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction, reaction_to};
 use crate::replication::link_to_primary::LinkFault;
 use crate::replication::takeover::Obstacle;
@@ -40,7 +40,7 @@ pub fn note_failure(
     if cause == FailureCause::Command && command.is_some_and(|one| one.has(ADMIN | PUBSUB) && !one.has(WRITE)) {
         return tracing::warn!("No data is affected, but {text}");
     }
-    if cause != FailureCause::ServerState && name == "SELECT" {
+    if cause != FailureCause::ServerState && command.is_some_and(Command::selects_database) {
         session.lacks_database = true;
     }
     let is_about_index = command.is_some_and(|one| one.is_about_index());
@@ -76,13 +76,10 @@ fn quote(bytes: &[u8]) -> String {
 #[inline]
 pub fn check_database(session: &Session, command: &Command) -> Result<(), ReplyError> {
     let uses_database = || {
-        !matches!(command.key_positions, KeyPositions::None) && !command.has(PUBSUB) || command.full_name == "flushdb"
+        !matches!(command.key_positions, KeyPositions::None) && !command.has(PUBSUB)
+            || matches!(command.spec.databases, Databases::Selected)
     };
-    if session.lacks_database && uses_database() {
-        Err(ReplyError::new("ERR DB index is out of range"))
-    } else {
-        Ok(())
-    }
+    if session.lacks_database && uses_database() { Err(ReplyError::NO_DATABASE) } else { Ok(()) }
 }
 
 /// Takes the failures of the last request. Also clears the error of an open transaction, so that its other commands can

@@ -30,7 +30,8 @@ use crate::engine::propagation::effect::effect_bytes_for_request;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::spec::{
-    BLOCKING, FOLLOWS_LINKS, MIGRATES, RUNS_SCRIPT, SCANS_SLOTS, TOUCHES_ARBITRARY_KEYS, WRITE,
+    BEGINS_QUEUE, BLOCKING, FOLLOWS_LINKS, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, TOUCHES_ARBITRARY_KEYS,
+    WRITE,
 };
 use crate::execution::{CommandLookup, Executor, effects, keys};
 use crate::log::transaction::TransactionBuffer;
@@ -143,10 +144,10 @@ fn classify(lookup: &CommandLookup, engine: &Engine, args: &[&[u8]], slots: &mut
         return RequestKind::Other;
     };
     if !command.has(WRITE) {
-        return match command.full_name.as_str() {
-            "multi" => RequestKind::Multi,
-            "exec" => RequestKind::Exec,
-            "select" => parse_i64(args[1])
+        return match command {
+            _ if command.has(BEGINS_QUEUE) => RequestKind::Multi,
+            _ if command.has(RUNS_QUEUE) => RequestKind::Exec,
+            _ if command.selects_database() => parse_i64(args[1])
                 .and_then(|number| DbIndex::try_from(number).ok())
                 .filter(|number| *number < engine.keyspace.database_count())
                 .map_or(RequestKind::Other, RequestKind::Select),

@@ -5,7 +5,9 @@ use smallvec::SmallVec;
 use crate::execution::CommandLookup;
 use crate::execution::keys;
 use crate::execution::linked_slots::LINKED_WRITE_MARKER;
-use crate::execution::spec::{ADMIN, PUBSUB, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{
+    ADMIN, BEGINS_QUEUE, CHECKS_LINK, CommandGroup, PER_KEY, PUBSUB, REPLACES_DATABASES, RUNS_QUEUE, RUNS_SCRIPT, WRITE,
+};
 use crate::replication::stream_parser::Reach;
 
 pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
@@ -15,14 +17,13 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
     let Some(command) = lookup.resolve(args).ok().filter(|command| command.spec.accepts(args.len())) else {
         return Reach::Unknown;
     };
-    let name = command.full_name.as_str();
-    match name {
-        "ping" | "replconf" | "select" => return Reach::Nothing,
-        "multi" => return Reach::Multi,
-        "exec" => return Reach::Exec,
-        "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
-        _ if args.len() == 2 && name.eq_ignore_ascii_case(LINKED_WRITE_MARKER) => return Reach::Unknown,
-        _ if name.starts_with("function|") => return Reach::Catalog,
+    match command {
+        _ if command.has(CHECKS_LINK) || command.selects_database() => return Reach::Nothing,
+        _ if command.has(BEGINS_QUEUE) => return Reach::Multi,
+        _ if command.has(RUNS_QUEUE) => return Reach::Exec,
+        _ if command.has(REPLACES_DATABASES) => return Reach::Everything,
+        _ if args.len() == 2 && command.full_name.eq_ignore_ascii_case(LINKED_WRITE_MARKER) => return Reach::Unknown,
+        _ if command.spec.group == CommandGroup::Scripting && command.has(WRITE) => return Reach::Catalog,
         _ if command.is_about_index() && command.has(WRITE) => {
             // FT.DROPINDEX DD also removes keys, but the stream has a separate DEL for each of them.
             return Reach::Catalog;
@@ -37,7 +38,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
     if slots.is_empty() || command.has(RUNS_SCRIPT) || command.needs_all_slots(args) {
         return Reach::Unknown;
     }
-    Reach::Keys { slots, is_per_key: matches!(name, "mset" | "del" | "unlink") }
+    Reach::Keys { slots, is_per_key: command.has(PER_KEY) }
 }
 
 #[cfg(test)]

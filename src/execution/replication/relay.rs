@@ -37,7 +37,7 @@ pub(in crate::execution) fn before_request(worker: &Worker, session: &Session, c
 
 fn selected_database(queued: &QueuedCommand) -> Option<DbIndex> {
     let [_, number] = &queued.arguments[..] else { return None };
-    let is_select = queue::command_of(queued).full_name == "select";
+    let is_select = queue::command_of(queued).selects_database();
     DbIndex::try_from(parse_i64(number).filter(|_| is_select)?).ok()
 }
 

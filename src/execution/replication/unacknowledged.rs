@@ -5,6 +5,7 @@ use crate::engine::clients::session::BlockedOn;
 use crate::execution::context::Cx;
 use crate::execution::dispatch::NotRun;
 use crate::execution::queue;
+use crate::execution::redirect::{Redirect, RedirectKind};
 use crate::execution::registry::Command;
 use crate::execution::spec::{READONLY, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::replication::acks::Dependency;
@@ -23,7 +24,7 @@ pub(in crate::execution) fn term_of(cx: &Cx<'_>) -> Option<u64> {
 
 /// Returns true for the redirection ASK. It tells the client that this node no longer has a key.
 pub(in crate::execution) fn shows_missing_key(not_run: &NotRun) -> bool {
-    matches!(not_run, NotRun::Rejected(error) if error.code() == "ASK")
+    matches!(not_run, NotRun::Redirected(Redirect { kind: RedirectKind::Ask, .. }))
 }
 
 /// Stores in the session the offset on which the reply depends. The command has ended, but must still hold its slots.

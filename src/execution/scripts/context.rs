@@ -1,7 +1,6 @@
 //! Runs the commands that a script calls. Each command is looked up and checked, and its slots are locked until the
 //! script ends.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,6 +9,7 @@ use super::run::is_memory_full;
 use crate::base::clock::{self, RawTicks, Ticks};
 use crate::base::key_slot::SlotId;
 use crate::cluster::topology::SlotOwner;
+use crate::config::Config;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::propagation::effect::{Effect, effect_bytes_for_request};
@@ -20,11 +20,12 @@ use crate::execution::admission::{Admission, Caller, ScriptLimits};
 use crate::execution::call::run_handler;
 use crate::execution::context::Cx;
 use crate::execution::keys::{self, KeyPositions, KeyRefs};
+use crate::execution::redirect::{self, Unserved};
 use crate::execution::registry::Command;
 use crate::execution::replication::copy_check;
 use crate::execution::slot_locks::check_refused_slots;
 use crate::execution::spec::{SCANS_SLOTS, WRITE};
-use crate::execution::{effects, redirect, statistics};
+use crate::execution::{Refusal, effects, statistics};
 use crate::resp::reply::ReplyFits;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::SlotState;
@@ -41,6 +42,29 @@ static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
 
 fn request_effect_bytes(args: &[&[u8]]) -> usize {
     effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len())
+}
+
+/// Returns the error for a command of a script that this node of a cluster does not serve.
+fn cluster_error(command: &Command, unserved: Unserved, config: &Config) -> ReplyError {
+    let Unserved::Refused(refusal) = unserved else {
+        return ReplyError::new("ERR Script attempted to access a non local key in a cluster node");
+    };
+    let name = &command.full_name;
+    ReplyError::Text(match refusal {
+        Refusal::SlotNotServed => "ERR Script attempted to access a slot not served".into(),
+        Refusal::CrossSlot => {
+            format!("ERR Command '{name}' in script attempted to access keys that don't hash to the same slot").into()
+        }
+        Refusal::SplitKeys => format!(
+            "ERR Unable to execute command '{name}' in script because undeclared keys were accessed during rehashing \
+             of the slot"
+        )
+        .into(),
+        _ if command.has(WRITE) && config.cluster_allow_reads_when_down => {
+            "ERR Script attempted to execute a write command while the cluster is down and readonly".into()
+        }
+        _ => "ERR Script attempted to execute a command while the cluster is down".into(),
+    })
 }
 
 pub struct ScriptContext<'c, 'a> {
@@ -124,23 +148,13 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
     }
 
     /// Returns the error for a rejected command. Counts the rejected command and the error.
-    fn refuse_command(&mut self, command: Option<&Command>, text: impl Into<Cow<'static, str>>) -> CallResult {
-        let text = text.into();
-        let engine = self.cx.engine();
-        engine.statistics.count_error(text.split(' ').next().unwrap_or_default());
+    fn refuse_command(&mut self, command: Option<&Command>, error: ReplyError) -> CallResult {
+        self.cx.engine().statistics.count_error(error.code());
         if let Some(command) = command {
             self.cx.worker.stats.commands[command.id.index()].rejected_calls.add(1);
         }
-        if self.cx.session.must_obey() {
-            copy_check::note_failure(
-                self.cx.session,
-                command,
-                &[b"in a script"],
-                &ReplyError::Text(text.clone()),
-                true,
-            );
-        }
-        CallResult::Rejected(text)
+        copy_check::note_failure(self.cx.session, command, &[b"in a script"], &error, true);
+        CallResult::Rejected(error.text().into_owned().into())
     }
 
     /// Locks the slots of the keys of a command.
@@ -150,7 +164,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => {
                 self.lock_all_slots()?;
                 check_refused_slots(self.cx.engine(), command, args)
-                    .map_err(|error| self.refuse_command(Some(command), error.text().into_owned()))
+                    .map_err(|error| self.refuse_command(Some(command), error))
             }
             KeyPositions::None => Ok(()),
             KeyPositions::One(at) => self.lock_slot(command, SlotId::of_key(args[usize::from(at)])),
@@ -205,8 +219,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         if !self.cx.keyspace.slots.slot(slot).state().has(SlotState::REFUSED) {
             return Ok(());
         }
-        let refusal = self.cx.engine().slots.refusal(slot).unwrap_or_default();
-        Err(self.refuse_command(Some(command), refusal))
+        self.cx.engine().slots.require_intact(slot).map_err(|error| self.refuse_command(Some(command), error))
     }
 
     /// Checks that this node of the cluster may run a command of the script. The slots of the command are locked.
@@ -224,36 +237,16 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         let slot = match redirect::check(worker, session, command, args, exists) {
             Ok(slot) => slot,
             // The cluster went down during the script. An error now would leave only a part of the script's writes.
-            Err(error) if redirect::is_down(&error) && self.limits.has_written && own_slot().is_some() => own_slot(),
+            Err(Unserved::Refused(Refusal::ClusterDown | Refusal::ClusterDownForWrites))
+                if self.limits.has_written && own_slot().is_some() =>
+            {
+                own_slot()
+            }
             // The handover has begun during the script, and waits for its end.
-            Err(error) if error == redirect::HANDING_OVER => own_slot(),
-            Err(error) => {
-                let name = &command.full_name;
-                let text = match (
-                    error.code(),
-                    command.has(WRITE) && worker.engine.config.load().cluster_allow_reads_when_down,
-                ) {
-                    _ if error.bytes().ends_with(b"Hash slot not served") => {
-                        "ERR Script attempted to access a slot not served".into()
-                    }
-                    ("CLUSTERDOWN", true) => {
-                        "ERR Script attempted to execute a write command while the cluster is down and readonly".into()
-                    }
-                    ("CLUSTERDOWN", false) => {
-                        "ERR Script attempted to execute a command while the cluster is down".into()
-                    }
-                    ("CROSSSLOT", _) => {
-                        format!(
-                            "ERR Command '{name}' in script attempted to access keys that don't hash to the same slot"
-                        )
-                    }
-                    ("TRYAGAIN", _) => format!(
-                        "ERR Unable to execute command '{name}' in script because undeclared keys were accessed during \
-                         rehashing of the slot"
-                    ),
-                    _ => "ERR Script attempted to access a non local key in a cluster node".into(),
-                };
-                return Err(self.refuse_command(Some(command), text));
+            Err(Unserved::Refused(Refusal::HandingOver)) => own_slot(),
+            Err(unserved) => {
+                let error = cluster_error(command, unserved, &worker.engine.config.load());
+                return Err(self.refuse_command(Some(command), error));
             }
         };
         let Some(slot) = slot.filter(|_| !self.may_cross_slots) else { return Ok(()) };
@@ -261,7 +254,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             return Ok(());
         }
         let text = "ERR Script attempted to access keys that do not hash to the same slot";
-        Err(self.refuse_command(Some(command), text))
+        Err(self.refuse_command(Some(command), ReplyError::new(text)))
     }
 
     fn lock_all_slots(&mut self) -> Result<(), CallResult> {
@@ -300,7 +293,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         }
         if let Err(refusal) = self.cx.keyspace.pending_effects.reserve_log_space(bytes) {
             let error = effects::log_stopped_error(self.cx, refusal);
-            return Err(self.refuse_command(Some(command), error.text().into_owned()));
+            return Err(self.refuse_command(Some(command), error));
         }
         self.limits.has_written = true;
         copy_check::begin_local_write(self.cx);
@@ -311,11 +304,11 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
 impl ScriptHost for ScriptContext<'_, '_> {
     fn call(&mut self, args: &[&[u8]], fits: ReplyFits, on_reply: &mut dyn FnMut(&[u8])) -> CallResult {
         let Ok(command) = self.cx.lookup.resolve(args) else {
-            return self.refuse_command(None, "ERR Unknown Redis command called from script");
+            return self.refuse_command(None, ReplyError::new("ERR Unknown Redis command called from script"));
         };
         let admission = Admission { worker: self.cx.worker };
         if let Err(error) = admission.admit(Caller::Script(&self.limits), self.cx.session, command, args) {
-            return self.refuse_command(Some(command), error.text().into_owned());
+            return self.refuse_command(Some(command), error);
         }
         if let Err(called) = self.lock_keys(command, args) {
             return called;

@@ -4,6 +4,7 @@ use crate::engine::Worker;
 use crate::engine::script::Runnable;
 use crate::engine::script::flags::{self, ScriptFlags};
 use crate::execution::registry::Command;
+use crate::execution::spec::{NAMES_FUNCTION, NAMES_SHA, READONLY};
 
 /// Kind of the first argument of EVAL, EVALSHA and FCALL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,19 +16,18 @@ pub enum ScriptRef {
 
 /// Returns what the first argument of the command contains.
 pub fn script_ref(command: &Command) -> ScriptRef {
-    let name = command.spec.name;
-    if name.starts_with("evalsha") {
+    if command.has(NAMES_SHA) {
         ScriptRef::Sha
-    } else if name.starts_with("eval") {
-        ScriptRef::Body
-    } else {
+    } else if command.has(NAMES_FUNCTION) {
         ScriptRef::Function
+    } else {
+        ScriptRef::Body
     }
 }
 
 /// Returns true for EVAL_RO, EVALSHA_RO and FCALL_RO, whose scripts must not write.
 pub fn is_read_only(command: &Command) -> bool {
-    command.spec.name.ends_with("_ro")
+    command.has(READONLY)
 }
 
 /// Returns the script or function of a call if the server knows it.

@@ -6,7 +6,7 @@ mod context;
 mod find;
 mod run;
 
-pub use busy::{busy_error, is_allowed_while_busy};
+pub use busy::busy_refusal;
 pub use find::{
     ScriptRef, declares_need_for_memory, declares_writes, find, may_write, names_publish, script_ref, with_code,
 };

@@ -12,13 +12,13 @@ use crate::engine::persistence_state::restriction;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::script::flags::{ALLOW_STALE, EVAL_COMPAT_MODE, NO_CLUSTER, NO_WRITES, ScriptFlags, needs_memory};
 use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
-use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
+use crate::execution::admission::{check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects;
 use crate::execution::replication::copy_check;
 use crate::execution::shared_replies::share_script_reply;
 use crate::execution::undo::undo_if_refused;
-use crate::resp::ReplyError;
+use crate::execution::{Refusal, effects};
+use crate::resp::{ErrorClass, ReplyError};
 
 pub fn script_engine<'e>(cx: &Cx<'e>) -> Result<&'e dyn ScriptEngine, ReplyError> {
     let installed = cx.engine().scripting.interpreter.get();
@@ -43,7 +43,7 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
     let config = cx.config();
     let must_obey = cx.session.must_obey();
     if !must_obey && (flags & ALLOW_STALE == 0 || flags & EVAL_COMPAT_MODE != 0) && is_stale_replica(cx.worker) {
-        return Err(ReplyError::new(STALE_REPLICA));
+        return Err(Refusal::StaleReplica.into());
     }
     if flags & EVAL_COMPAT_MODE != 0 {
         return Ok(());
@@ -55,13 +55,14 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
         return Ok(());
     }
     if !must_obey && cx.engine().is_replica() && config.replica_read_only {
-        return Err(ReplyError::new(READ_ONLY_REPLICA));
+        return Err(Refusal::ReadOnlyReplica.into());
     }
     if is_memory_full(cx) && needs_memory(flags) {
-        return Err(ReplyError::new("OOM command not allowed when used memory > 'maxmemory'."));
+        return Err(Refusal::OutOfMemory.into());
     }
     if !must_obey && cx.engine().persistence.restrictions() & restriction::SAVE_FAILED != 0 {
-        return Err(ReplyError::new(
+        return Err(ReplyError::of_class(
+            ErrorClass::ServerState,
             "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Writable \
              scripts are blocked. Use 'no-writes' flag for read only scripts.",
         ));

@@ -13,6 +13,7 @@ use crate::engine::clients::flag;
 use crate::engine::clients::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::pool::PoolCall;
+use crate::execution::Refusal;
 use crate::execution::registry;
 use crate::execution::spec::SCANS_SLOTS;
 use crate::execution::{redirect, statistics};
@@ -77,7 +78,7 @@ impl Connection {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 match wait.poll(&worker.engine) {
                     Poll::Pending if wait.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) => {
-                        reply.error(&ReplyError::new("NOREPLICAS Not enough good replicas to write."));
+                        reply.error(&Refusal::TooFewReplicas.into());
                     }
                     Poll::Pending => {
                         wake_at(&mut self.wait_timer, cx, Some(now_ms + SlotChangeWait::POLL_MS), now_ms);

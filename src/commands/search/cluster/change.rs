@@ -11,7 +11,7 @@ use crate::commands::search::define::Plan;
 use crate::engine::Engine;
 use crate::engine::search::exchange::{self, Outcomes, Report};
 use crate::engine::search::shards::ShardError;
-use crate::execution::{CommandResult, redirect};
+use crate::execution::{CommandResult, Refusal};
 use crate::resp::ReplyError;
 
 /// A change waits this long for the changes of other nodes.
@@ -110,6 +110,6 @@ fn require_majority<T>(outcomes: &Outcomes<T>) -> CommandResult {
     let errors = || outcomes.values().filter_map(|outcome| outcome.as_ref().err());
     match errors().find(|error| matches!(error, ShardError::Failed(_))) {
         None if 2 * errors().count() < outcomes.len() => Ok(()),
-        refusal => Err(refusal.or(errors().next()).map_or(redirect::NOT_SERVED, |error| error.clone().into())),
+        refusal => Err(refusal.or(errors().next()).map_or(Refusal::SlotNotServed.into(), |error| error.clone().into())),
     }
 }

@@ -21,6 +21,7 @@ use crate::engine::Engine;
 use crate::engine::search::query_memory::QUERY_TOO_LARGE_TEXT;
 use crate::engine::search::shards::{DAMAGED_MESSAGE, ShardError};
 use crate::engine::search::{SlotAccess, exchange};
+use crate::execution::Refusal;
 use crate::execution::redirect;
 use crate::resp::{ReplyError, ReplyWriter};
 
@@ -149,7 +150,7 @@ impl Rounds<'_, '_> {
         let (mut coverage, mut parts) = (Coverage::new(self.slots.clone()), Vec::new());
         let (mut pause_ms, mut failing_since_ms, mut has_gap) = (PAUSE_MS[0], None, false);
         while !coverage.is_complete() {
-            redirect::check_readable(runner.engine)?;
+            redirect::check_readable(runner.engine).map_err(ReplyError::from)?;
             let end_ms = self.call.deadline_ms(runner.engine, self.limit);
             // Each shard needs time to finish its partial results.
             self.deadline.end_at(end_ms.map(|ms| ms.saturating_add(if self.allows_part { FINISH_MS } else { 0 })));
@@ -227,7 +228,7 @@ impl Rounds<'_, '_> {
     /// Asks the other nodes, and meanwhile computes the part of this node.
     fn ask(&self, runner: &mut Runner<'_, '_>, coverage: &Coverage) -> Result<Vec<Answered>, Stop> {
         let (engine, layout) = (runner.engine, runner.engine.layout().expect("cluster mode is on"));
-        let mut assignments = coverage.assignments(&layout).ok_or(redirect::NOT_SERVED)?;
+        let mut assignments = coverage.assignments(&layout).ok_or(ReplyError::from(Refusal::SlotNotServed))?;
         // A replica does not know which slots its primary imports.
         let has_imports = assignments.get(&layout.primary).is_some_and(|asked| !asked.imported.is_empty());
         let reads_own_copy = self.call.reads_replicas && !has_imports && !redirect::lacks_shard_data(engine);

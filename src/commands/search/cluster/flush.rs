@@ -22,7 +22,7 @@ use crate::engine::clients::session::BlockedOn;
 use crate::engine::search::query_memory::{QueryMemory, Role};
 use crate::engine::search::{SlotAccess, exchange};
 use crate::execution::{CommandResult, Cx};
-use crate::resp::{Protocol, ReplyError, ReplyWriter};
+use crate::resp::{ErrorClass, Protocol, ReplyError, ReplyWriter};
 
 const JOB_POLL: Duration = Duration::from_millis(2);
 
@@ -97,7 +97,7 @@ fn has_documents(engine: &Engine, call: &mut Call, index: &[u8]) -> Result<bool,
         Ok(()) => Ok(bytes != b"*1\r\n:0\r\n"),
         // Another flush has just removed it.
         Err(error) if error == NO_INDEX => Ok(false),
-        Err(error) if error.code() == "OOM" => Ok(true),
+        Err(error) if error.class() == Some(ErrorClass::OutOfMemory) => Ok(true),
         Err(error) => Err(error),
     }
 }
