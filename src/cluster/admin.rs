@@ -31,8 +31,9 @@ impl ClusterState {
         command: impl FnOnce(&mut ClusterState) -> R,
     ) -> (R, Vec<Action>) {
         self.environment = environment;
+        let start = self.step_start();
         let result = command(self);
-        (result, self.finish(true))
+        (result, self.finish(start, true))
     }
 
     pub(super) fn find_known(&self, id: &NodeId, unknown: &str) -> Result<NodeKey, String> {
@@ -191,9 +192,7 @@ impl ClusterState {
         if self.myself().config_epoch != 0 {
             return Err("Node config epoch is already non-zero".into());
         }
-        self.node_mut(self.myself).config_epoch = epoch;
-        self.current_epoch = self.current_epoch.max(epoch);
-        self.changes.commitment = true;
+        self.raise_epoch_of(self.myself, epoch);
         Ok(())
     }
 

@@ -189,6 +189,7 @@ impl ClusterState {
     }
 
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
+        assert!(!self.election.is_asking(), "one election runs at a time");
         // A primary that moves a slot may have taken the next epoch just before it failed. Its successor must have a
         // higher epoch.
         let is_moving = self.is_primary_importing() || self.move_records().next().is_some();
@@ -236,6 +237,7 @@ impl ClusterState {
         match self.check_vote_request(sender, header) {
             Err(reason) => tracing::warn!("No vote for the node {}: {reason}.", self.node(sender).id),
             Ok(link) => {
+                assert!(self.last_vote_epoch < self.current_epoch, "this node votes twice in one epoch");
                 self.last_vote_epoch = self.current_epoch;
                 if let Some(primary) = self.node(sender).primary {
                     self.node_mut(primary).voted_ms = self.environment.now_ms;
@@ -314,9 +316,9 @@ impl ClusterState {
 
     /// Makes this node the primary. It gets the slots of the old primary.
     pub(super) fn replace_primary(&mut self, primary: NodeKey) {
+        assert_eq!(self.my_primary(), Some(primary), "a replica replaces only its own primary");
         if let Some(epoch) = self.election.epoch {
-            let node = self.node_mut(self.myself);
-            node.config_epoch = node.config_epoch.max(epoch);
+            self.raise_epoch_of(self.myself, epoch.max(self.myself().config_epoch));
         }
         tracing::warn!("This node replaces the primary {}.", self.node(primary).id);
         self.set_primary(self.myself);

@@ -18,11 +18,17 @@ impl ClusterState {
         true
     }
 
-    pub(super) fn take_next_epoch(&mut self) {
-        self.current_epoch = self.current_epoch.saturating_add(1);
-        let epoch = self.current_epoch;
-        self.node_mut(self.myself).config_epoch = epoch;
+    /// Gives a node an epoch that is at least as high as its present epoch. The current epoch follows.
+    pub(super) fn raise_epoch_of(&mut self, key: NodeKey, epoch: u64) {
+        let before = std::mem::replace(&mut self.node_mut(key).config_epoch, epoch);
+        assert!(before <= epoch, "the epoch of a node decreases from {before} to {epoch}");
+        self.current_epoch = self.current_epoch.max(epoch);
         self.changes.commitment = true;
+    }
+
+    pub(super) fn take_next_epoch(&mut self) {
+        let epoch = self.current_epoch.saturating_add(1);
+        self.raise_epoch_of(self.myself, epoch);
         tracing::info!("This node has the new configuration epoch {epoch}.");
     }
 
@@ -46,8 +52,7 @@ impl ClusterState {
         let node = self.node_mut(sender);
         node.offset = header.offset;
         if header.config_epoch > node.config_epoch && has_epoch {
-            node.config_epoch = header.config_epoch;
-            self.changes.commitment = true;
+            self.raise_epoch_of(sender, header.config_epoch);
         }
     }
 }

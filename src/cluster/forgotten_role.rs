@@ -112,7 +112,7 @@ impl ClusterState {
         tracing::warn!("This node is the primary of its shard, but its directory is older than its epoch.");
         let old = self.my_primary().unwrap_or(self.myself);
         self.release_slots(old);
-        self.node_mut(self.myself).config_epoch = header.config_epoch;
+        self.raise_epoch_of(self.myself, header.config_epoch);
         if old != self.myself {
             self.set_primary(self.myself);
             self.reset_announcement();

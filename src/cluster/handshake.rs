@@ -93,7 +93,10 @@ impl ClusterState {
         if self.nodes.values().find(same).is_some() {
             return;
         }
-        let id = NodeId::random(&mut self.rng);
+        let mut id = self.myself().id;
+        while self.find(&id).is_some() {
+            id = NodeId::random(&mut self.rng);
+        }
         let mut node = Node::new(id, flags | flag::HANDSHAKE, self.environment.now_ms);
         node.address = address;
         self.add_node(node);

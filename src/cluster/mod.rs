@@ -29,6 +29,7 @@ mod identity;
 mod in_sync_primary;
 pub mod in_sync_set;
 pub mod in_sync_votes;
+mod invariants;
 pub mod manual_failover;
 pub mod message;
 pub mod moves;

@@ -176,7 +176,14 @@ impl ClusterState {
             return Err("exactly one node must have the flag myself".into());
         }
         let highest = state.nodes.values().map(|node| node.config_epoch).max().unwrap_or(0);
-        state.current_epoch = state.current_epoch.max(highest);
+        state.current_epoch = state.current_epoch.max(highest).max(state.last_vote_epoch);
+        // An edited line can contradict itself.
+        let myself = state.node_mut(state.myself);
+        myself.set(flag::HANDSHAKE, false);
+        if myself.is_primary() {
+            myself.set(flag::REPLICA, false);
+            myself.primary = None;
+        }
         let settings = state.settings.clone();
         state.settings = Settings::default();
         state.set_settings(settings);
@@ -361,5 +368,18 @@ mod tests {
             text.contains(" myself,master - 0 0 0 connected 0-16383\nvars currentEpoch 0 lastVoteEpoch 0\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn an_edited_file_breaks_no_invariant() {
+        let (mine, other) = ("1".repeat(40), "2".repeat(40));
+        let text = format!(
+            "{mine} 127.0.0.1:7000@17000 myself,master,slave,handshake {other} 0 0 1 connected 0-9\n\
+             {other} 127.0.0.1:7001@17001 master - 0 0 2 connected 10\n\
+             vars currentEpoch 3 lastVoteEpoch 7\n"
+        );
+        let mut state = ClusterState::from_config_text(&text, Settings::default(), 1).unwrap();
+        state.step(Environment { now_ms: 1_000_000, ..Environment::default() }, crate::cluster::Input::Tick);
+        assert_eq!((state.current_epoch(), state.my_primary(), state.myself().slot_count), (7, None, 10));
     }
 }

@@ -105,6 +105,7 @@ impl ClusterState {
 
     /// `is_drained` is true if this primary has moved all its keys away.
     fn become_replica(&mut self, primary: NodeKey, is_drained: bool) {
+        assert!(!self.myself().is_voter(), "a primary with slots becomes a replica");
         let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
             self.key_moves.open.clear();
@@ -146,9 +147,8 @@ impl ClusterState {
         if self.node(key).config_epoch >= epoch {
             return self.complete_inherited_imports(key, epoch, slots);
         }
-        self.node_mut(key).config_epoch = epoch;
+        self.raise_epoch_of(key, epoch);
         self.set_primary(key);
-        self.changes.commitment = true;
         self.read_claims(key, epoch, slots);
         self.follow_successors();
     }

@@ -1,6 +1,7 @@
 //! What this node knows about the cluster: the nodes, the owners of all slots, the epochs, and the role of this node.
 //!
-//! Each of the other files of this folder handles one task and changes this state. Rules that always hold:
+//! Each of the other files of this folder handles one task and changes this state. These rules always hold, and
+//! `invariants.rs` has more:
 //! - `slots` and the slot sets of the nodes agree.
 //! - Every node in `nodes` is in `keys_by_id`.
 //! - `current_epoch` is at least as high as each epoch of a node, and never decreases, except in CLUSTER RESET HARD.
@@ -301,7 +302,7 @@ impl ClusterState {
         self.note_use();
         let key = NodeKey(self.next_key);
         self.next_key += 1;
-        self.keys_by_id.insert(node.id, key);
+        assert_eq!(self.keys_by_id.insert(node.id, key), None, "two nodes have one id");
         self.nodes.insert(key, node);
         self.changes.config = true;
         key
@@ -309,6 +310,7 @@ impl ClusterState {
 
     /// Removes another node, with its slots and connections.
     pub(super) fn remove_node(&mut self, key: NodeKey) {
+        assert_ne!(key, self.myself, "a node removes itself");
         self.replace_peer_of_moves(key);
         self.release_slots(key);
         self.key_moves.open.retain(|_, one| one.peer() != key);
@@ -337,7 +339,7 @@ impl ClusterState {
             self.node_mut(key).shard_id = id;
         }
         self.keys_by_id.remove(&old);
-        self.keys_by_id.insert(id, key);
+        assert_eq!(self.keys_by_id.insert(id, key), None, "two nodes have one id");
         self.changes.config = true;
         self.changes.topology = true;
     }
@@ -379,15 +381,15 @@ impl ClusterState {
         if before == owner {
             return;
         }
-        if let Some(node) = before.and_then(|key| self.nodes.get_mut(&key)) {
-            Arc::make_mut(&mut node.slots).remove(slot);
+        if let Some(node) = before.map(|key| self.node_mut(key)) {
+            assert!(Arc::make_mut(&mut node.slots).remove(slot), "the old owner lacks {slot:?}");
             node.slot_count -= 1;
         }
         if let Some(key) = owner {
             // After its first slot, a node may receive replicas of other primaries.
             let attracts_replicas = self.node(key).slot_count == 0 && self.nodes.values().any(Node::is_replica);
             let node = self.node_mut(key);
-            Arc::make_mut(&mut node.slots).insert(slot);
+            assert!(Arc::make_mut(&mut node.slots).insert(slot), "{slot:?} has two owners");
             node.slot_count += 1;
             node.set(flag::MIGRATE_TO, node.has(flag::MIGRATE_TO) || attracts_replicas);
         }

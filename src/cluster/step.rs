@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::current_replicas::Acknowledgements;
+use super::invariants::StepStart;
 use super::message::{Body, HeartbeatKind, Message, message_flag};
 use super::moves::stray_keys::StrayTask;
 use super::moves::{MoveName, MoveTask, Phase};
@@ -170,7 +171,7 @@ impl ClusterState {
     /// Handles an input and returns the actions that follow from it.
     pub fn step(&mut self, environment: Environment, input: Input) -> Vec<Action> {
         self.environment = environment;
-        let saves_now = matches!(input, Input::Tick);
+        let (start, saves_now) = (self.step_start(), matches!(input, Input::Tick));
         match input {
             Input::Tick => self.tick(),
             Input::Connected(link) => self.on_connected(link),
@@ -180,12 +181,12 @@ impl ClusterState {
             Input::WritesPaused => self.on_writes_paused(),
             Input::Acknowledgements(acknowledgements) => self.on_acknowledgements(acknowledgements),
         }
-        self.finish(saves_now)
+        self.finish(start, saves_now)
     }
 
     /// Completes a step and returns its actions. Advances failovers, updates the cluster health, and decides if
     /// nodes.conf must be written. If `saves_now` is false, a write without fsync waits for the next tick.
-    pub(super) fn finish(&mut self, saves_now: bool) -> Vec<Action> {
+    pub(super) fn finish(&mut self, start: StepStart, saves_now: bool) -> Vec<Action> {
         self.promoted_sibling = None;
         self.advance_manual_failover();
         self.advance_election();
@@ -205,6 +206,7 @@ impl ClusterState {
         } else {
             self.changes.config = changes.config;
         }
+        self.assert_invariants(start, &actions);
         actions
     }
 

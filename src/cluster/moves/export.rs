@@ -58,6 +58,7 @@ impl ClusterState {
     }
 
     fn begin_export(&mut self, slots: Arc<SlotSet>, target: NodeKey) {
+        debug_assert!(slots.without(&self.myself().slots).is_empty(), "a node exports only its own slots");
         let (name, peer) = (MoveName::random(&mut self.rng), self.node(target).id);
         tracing::info!("The move {name} of {} slots to the node {peer} begins.", slots.len());
         let at = self.add_move(name, peer, slots, Phase::Export(ExportPhase::Announcing));

@@ -208,6 +208,8 @@ impl ClusterState {
     }
 
     fn claim_slots(&mut self, at: usize, slots: &SlotSet) {
+        assert!(!self.myself().is_replica(), "a replica claims slots");
+        assert!(self.moves.running[at].phase.is_import_in_doubt(), "a target claims slots before it has all keys");
         self.add_slots(slots);
         self.bump_epoch();
         self.set_outcome(at, Outcome::Success);
