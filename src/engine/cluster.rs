@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! message, timer --> Engine::step_cluster ------+
-//!                                               +--> ClusterState --actions--> ClusterDriver (`net/links/bus`)
+//!                                               +--> ClusterState --actions--> `actions` --> ClusterDriver
 //! CLUSTER command -> Engine::administer_cluster +                                |
 //!                                                   topology, slot states <------+
 //! ```
@@ -13,13 +13,15 @@
 //! marks slots that this node does not own, and slots that are migrating away or held for a handover. The flags are updated a little later
 //! than the topology. Until then, all commands read the topology.
 //!
-//! Locks are taken in this order: slots (the caller may hold some), `Cluster::transaction_lock`, `Cluster::driver_lock`,
+//! Locks are taken in this order: slots (the caller may hold some), `Cluster::transaction_lock`, `Cluster::runner`,
 //! `Cluster::state`, `Cluster::topology`, `Cluster::actions`. No other lock is taken while `Cluster::unsent_bytes` is
 //! locked.
 
+pub mod actions;
 pub mod bus_outbox;
 pub mod foreign_keys;
 pub mod migration;
+pub mod role;
 pub mod slot_change;
 pub mod slot_imports;
 pub mod slots;
@@ -30,6 +32,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
+use self::actions::{ActionRunner, ClusterDriver};
 use self::bus_outbox::{BusOutbox, Wake};
 use self::slot_imports::SlotImports;
 use super::messages::pubsub::SubscriptionKind;
@@ -55,14 +58,6 @@ use crate::store::SlotState;
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 const NODE_TIMEOUT_MS_MIN: u64 = 200;
 
-/// Carries out the actions of the cluster state.
-pub trait ClusterDriver: Send + Sync {
-    fn run(&self, actions: Vec<Action>);
-
-    /// Tells the bus that the outbox has published messages.
-    fn wake(&self, wake: Wake);
-}
-
 #[derive(Default)]
 pub struct Cluster {
     /// `None` if cluster mode is off.
@@ -85,7 +80,7 @@ pub struct Cluster {
     /// Queue of actions for the driver. Actions are added while `state` is locked, so they keep their order.
     actions: Mutex<Vec<Action>>,
     /// Held while a thread carries out actions. So two threads cannot change the order of the actions.
-    driver_lock: Mutex<()>,
+    runner: Mutex<ActionRunner>,
     /// Held exclusively by a transaction that changes the cluster. So no message of the bus comes between its commands.
     transaction_lock: RwLock<()>,
     /// The open connections of the bus, each with the size of its messages that are not sent yet. Only the thread
@@ -148,11 +143,11 @@ impl Cluster {
     }
 
     /// Carries out all actions that wait. The caller must not hold a lock of this struct.
-    fn run_actions(&self) {
+    fn run_actions(&self, engine: &Engine) {
         if let Some(driver) = self.driver.get() {
-            let _guard = self.driver_lock.lock();
+            let mut runner = self.runner.lock();
             let actions = std::mem::take(&mut *self.actions.lock());
-            driver.run(actions);
+            runner.run(engine, &**driver, actions);
         }
     }
 
@@ -347,7 +342,7 @@ impl Engine {
         if !actions.is_empty() {
             self.cluster.actions.lock().extend(actions);
             drop(guard);
-            self.cluster.run_actions();
+            self.cluster.run_actions(self);
         }
         Some(result)
     }

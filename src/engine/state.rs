@@ -11,9 +11,9 @@ use super::clients::blocking::MultiSlotWaits;
 use super::clients::pause::Pause;
 use super::clients::registration_cleanup::RegistrationCleanup;
 use super::clients::{Clients, flag};
-use super::cluster::Cluster;
 use super::cluster::migration::MigrateTransport;
 use super::cluster::slots::Slots;
+use super::cluster::{Cluster, cluster_settings};
 use super::idle::Idle;
 use super::locks::global_lock::GlobalLock;
 use super::locks::slot_reservations::SlotReservations;
@@ -223,6 +223,22 @@ impl Engine {
     /// Returns the log lane for background work. A thread that uses this lane must hold [`Engine::background_lock`].
     pub fn background_lane(&self) -> usize {
         self.statistics.workers.len()
+    }
+
+    /// Applies changed directives to the cluster state and to the replication stream.
+    pub fn apply_replication_config(&self, old: &Config, new: &Config) {
+        self.administer_cluster(|state| state.set_settings(cluster_settings(new)));
+        self.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
+        if old.replica_acks != new.replica_acks {
+            let stream = &self.feeds.replication_stream;
+            stream.acks.set_required_count(new.replica_acks as usize, || stream.end());
+            if new.replica_acks > 0 && !new.cluster_enabled {
+                self.count_acknowledgements(new.replica_acks as usize);
+            }
+        }
+        if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
+            self.resize_stored_stream(new);
+        }
     }
 
     /// Ends the pause, and wakes the clients that it delays.

@@ -33,6 +33,7 @@ pub(crate) mod simulation;
 mod slot_history;
 pub mod slot_loader;
 mod slot_log_totals;
+pub mod slot_sender;
 pub mod snapshot;
 mod snapshot_threads;
 mod undo_loader;

@@ -25,12 +25,11 @@ use crate::base::open_files::{self, Reserve};
 use crate::base::quoting::one_line;
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::base::{memory, process};
-use crate::cluster::SlotSet;
 use crate::commands;
 use crate::config::text::parse_cpu_list;
 use crate::config::{Config, LiveConfig, LoadedConfig, directives_without_effect};
 use crate::engine::Engine;
-use crate::engine::cluster::{bus_port, cluster_settings};
+use crate::engine::cluster::bus_port;
 use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::barrier;
 use crate::net::links::bus;
@@ -231,8 +230,6 @@ async fn run(
         },
     };
     if let Some(bus) = bus {
-        let used = engine.slots_with_keys(&SlotSet::all());
-        engine.administer_cluster(|state| state.claim_used_slots(&used));
         bus::start(&engine, bus, service.clone())?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
@@ -367,18 +364,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, accep
             })
             .inspect_err(|_| listeners.iter().for_each(|listeners| listeners.restore(old, &acceptor)))?;
         // No later step can fail. So after an error, the old addresses, cluster settings and log are still in use.
-        acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
-        acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
-        if old.replica_acks != new.replica_acks {
-            let stream = &acceptor.engine.feeds.replication_stream;
-            stream.acks.set_required_count(new.replica_acks as usize, || stream.end());
-            if new.replica_acks > 0 && !new.cluster_enabled {
-                acceptor.engine.count_acknowledgements(new.replica_acks as usize);
-            }
-        }
-        if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
-            acceptor.engine.resize_stored_stream(new);
-        }
+        acceptor.engine.apply_replication_config(old, new);
         for (listeners, prepared) in prepared_listeners {
             listeners.switch_to(prepared, &acceptor);
         }

@@ -1,8 +1,7 @@
 //! Tests of the CLUSTER commands, and of the commands that select databases, on a node that owns all slots.
 
-use crate::cluster::{Action, ClusterState, Environment, Input, Settings};
-use crate::engine::cluster::ClusterDriver;
-use crate::engine::cluster::bus_outbox::Wake;
+use crate::cluster::{ClusterState, Environment, Input, Settings};
+use crate::engine::cluster::actions::NoDriver;
 use crate::execution::testing::TestServer;
 
 /// The cluster has a second primary without slots. The key "bar" is in slot 5061.
@@ -10,14 +9,6 @@ const NODES: &str = "\
     1111111111111111111111111111111111111111 10.0.0.1:7000@17000 myself,master - 0 0 1 connected 0-16383\n\
     2222222222222222222222222222222222222222 10.0.0.2:7000@17000 master - 0 0 2 connected\n\
     vars currentEpoch 2 lastVoteEpoch 0\n";
-
-struct NoConnections;
-
-impl ClusterDriver for NoConnections {
-    fn wake(&self, _: Wake) {}
-
-    fn run(&self, _: Vec<Action>) {}
-}
 
 fn node(databases: u32) -> TestServer {
     let server = TestServer::with_config(|config| {
@@ -30,7 +21,7 @@ fn node(databases: u32) -> TestServer {
         state.step(Environment { now_ms, ..Environment::default() }, Input::Tick);
     }
     assert!(state.is_ok());
-    server.engine.cluster.start(state, Box::new(NoConnections));
+    server.engine.cluster.start(state, Box::new(NoDriver));
     // Trigger a state change. After `cluster.start`, the node accepts writes only from the first state change on.
     server.engine.administer_cluster(ClusterState::save);
     server

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::PersistenceService;
 use crate::base::slot_set::SlotSet;
 use crate::base::{clock, directory};
+use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::replication_stream::ReplicationCursor;
 use crate::execution::slot_filter::write_select;
@@ -78,6 +79,28 @@ impl PersistenceService {
         reader.read(&engine.keyspace, &mut pacer, &mut |commands, key_count| write(commands, key_count, &cursor))?;
         drop(observer);
         Ok(cursor)
+    }
+
+    /// Writes the keys of `saved` to a file, removes those of `slots`, and reports this to the cluster state.
+    pub fn remove_stray_keys(&self, slots: &SlotSet, saved: &SlotSet) {
+        let remark = match saved.is_empty() {
+            true => Ok("They came from the snapshot".to_owned()),
+            false => self.save_discarded_keys(saved).map(|path| format!("{} has them as commands", path.display())),
+        };
+        match &remark {
+            Ok(remark) => {
+                let count: usize =
+                    slots.iter().map(|id| self.engine.remove_foreign_keys(id, ForeignSlots::Moved)).sum();
+                tracing::warn!(
+                    "{count} keys are removed, because other nodes own their {} slots. {remark}.",
+                    slots.len()
+                );
+            }
+            Err(error) => {
+                tracing::warn!("The keys in the slots of other nodes cannot be saved, and stay hidden: {error}")
+            }
+        }
+        self.engine.administer_cluster(|state| state.on_strays_removed(remark.is_ok().then_some(slots)));
     }
 
     /// Writes the commands that rebuild the slots to a new file in the data directory, and returns its path. After an

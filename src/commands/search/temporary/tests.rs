@@ -8,10 +8,9 @@ use super::{IN_USE, remove_idle_indexes, remove_on_all_shards};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::ports::ClientAddress;
-use crate::cluster::{Action, ClusterState, Settings};
+use crate::cluster::{ClusterState, Settings};
 use crate::engine::Engine;
-use crate::engine::cluster::ClusterDriver;
-use crate::engine::cluster::bus_outbox::Wake;
+use crate::engine::cluster::actions::NoDriver;
 use crate::engine::search::exchange::encode_ballot;
 use crate::engine::search::shards::{PendingReply, ShardError, ShardLinks};
 use crate::execution::CommandResult;
@@ -33,12 +32,6 @@ thread_local! {
 
 /// A network without a bus. It runs each command on its node at once.
 struct Network;
-
-impl ClusterDriver for Network {
-    fn wake(&self, _: Wake) {}
-
-    fn run(&self, _: Vec<Action>) {}
-}
 
 impl ShardLinks for Network {
     fn send<'a>(&'a self, _: &'a Engine, address: &ClientAddress, command: Vec<u8>) -> PendingReply<'a> {
@@ -87,7 +80,7 @@ fn primary(number: usize) -> TestServer {
     let text = line(0) + &line(1) + "vars currentEpoch 2 lastVoteEpoch 0\n";
     let (server, state) =
         (server_with(&[["bar", "foo"][number]]), ClusterState::from_config_text(&text, Settings::default(), 1));
-    server.engine.cluster.start(state.unwrap(), Box::new(Network));
+    server.engine.cluster.start(state.unwrap(), Box::new(NoDriver));
     server.engine.indexes.shards.links.get_or_init(|| Box::new(Network));
     server
 }

@@ -32,6 +32,7 @@ use crate::cluster::published::Receiver;
 use crate::cluster::step::PeerAddress;
 use crate::cluster::{Input, LinkId, wire};
 use crate::engine::Engine;
+use crate::engine::cluster::actions::LinkTask;
 use crate::engine::cluster::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
 use crate::net::socket::connect_from;
 use crate::tls::{AsyncStream, Stream};
@@ -42,24 +43,6 @@ const CONNECT_MS: std::ops::RangeInclusive<u64> = 250..=5000;
 const CONTROL_BYTES_MAX: usize = 4 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL_MS: u64 = 10_000;
-
-/// Requests of other threads to the thread "cluster-bus".
-#[derive(Debug)]
-pub enum LinkTask {
-    Connect {
-        link: LinkId,
-        address: NodeAddress,
-        hostname: String,
-    },
-    Disconnect(LinkId),
-    Send {
-        links: Vec<LinkId>,
-        message: Arc<Message>,
-    },
-    /// The outbox has published messages.
-    SendPublished,
-    ForceFailover(NodeAddress),
-}
 
 struct Link {
     state: Rc<RefCell<LinkState>>,

@@ -1,7 +1,7 @@
 //! The cluster bus: the connections between the nodes of a cluster.
 //!
 //! ```text
-//! thread "cluster-bus"    listener, connections, timer --inputs--> Engine::step_cluster --actions--> `actions`
+//! thread "cluster-bus"    listener, connections, timer --inputs--> Engine::step_cluster --actions--> `driver`
 //! worker threads          CLUSTER commands ------------> Engine::administer_cluster ------------------^
 //!
 //! actions:  nodes.conf            written at once, before the messages that follow
@@ -11,12 +11,11 @@
 //! PUBLISH --> `engine/cluster/bus_outbox.rs` --> `send_queue` --> another node: `reader` --> its subscribers
 //! ```
 
-mod actions;
 mod connections;
+mod driver;
 mod hand_over;
 mod link_state;
 mod reader;
-mod role;
 mod send_queue;
 
 use std::path::Path;
@@ -26,15 +25,15 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use self::actions::BusDriver;
-use self::connections::{LinkTask, Links};
+use self::connections::Links;
+use self::driver::BusDriver;
 pub use self::hand_over::hand_over;
 use super::shard_links::PooledLinks;
 use crate::base::{random, supervisor};
-use crate::cluster::step::Origin;
 use crate::cluster::{ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::engine::cluster::actions::LinkTask;
 use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings, main_port};
 use crate::net::links::moves::Mover;
 use crate::net::listener::bind_address;
@@ -72,15 +71,12 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     // Only checks that the port is free. It stays closed while the data set is loaded, so that a replica can take over.
     listen(config)?;
     let id = state.myself().id;
-    let primary = state.my_primary().map(|key| state.replication_address(state.node(key)));
     let (tasks, received) = mpsc::unbounded_channel();
     let mover = Arc::new(Mover::new(engine.clone()));
-    engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
+    let driver = BusDriver::new(engine, file, tasks, mover.clone());
+    let driver = driver.map_err(|error| format!("Can't start a thread for the cluster: {error}"))?;
     engine.indexes.shards.links.get_or_init(|| Box::new(PooledLinks::new(engine)));
-    engine.administer_cluster(|state| state.save());
-    if let Some(address) = primary {
-        role::follow(engine, address, Origin::OtherShard);
-    }
+    engine.join_cluster(state, Box::new(driver));
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
     Ok(PreparedBus { tasks: received, mover })
 }
@@ -109,22 +105,12 @@ fn wait_for_takeover(state: &ClusterState, config: &Config) {
     }
 }
 
-/// Tells a replica if the keys that it has loaded belong to its shard. They do not if it has changed its shard and has
-/// stopped before its first sync.
-fn recognize_loaded_data(engine: &Engine) {
-    let slots = engine.cluster.read(|state| Some(state.node(state.my_primary()?).slots.clone())).flatten();
-    let is_complete = engine.cluster.read(|state| state.keeps_acknowledged_writes()) == Some(true);
-    if slots.is_some_and(|slots| is_complete || !engine.slots_with_keys(&slots).is_empty()) {
-        engine.replication.role.keep_loaded_data();
-    }
-}
-
 /// Starts the thread of the bus. The data set must be loaded.
 pub fn start(engine: &Arc<Engine>, bus: PreparedBus, service: Arc<PersistenceService>) -> Result<(), String> {
     let PreparedBus { tasks, mover } = bus;
     mover.set_service(service);
+    engine.report_loaded_data();
     let (engine, listeners) = (engine.clone(), listen(&engine.config.load())?);
-    recognize_loaded_data(&engine);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
     let runtime = runtime.map_err(|error| format!("Can't start the cluster bus: {error}"))?;
     let mut state = Some((listeners, tasks));
@@ -147,7 +133,8 @@ pub fn start(engine: &Arc<Engine>, bus: PreparedBus, service: Arc<PersistenceSer
 
 async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tasks: mpsc::UnboundedReceiver<LinkTask>) {
     let links = Links::new(engine.clone());
-    tokio::task::spawn_local(withdraw_replicas(engine.clone()));
+    let primary = engine.clone();
+    tokio::task::spawn_local(async move { primary.withdraw_replicas(|| tokio::time::sleep(WITHDRAWAL_POLL)).await });
     for listener in listeners {
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
@@ -170,19 +157,5 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
                 (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
             }
         }
-    }
-}
-
-/// Tells the cluster state when the link to a replica falls behind or ends. Lets the replies continue when this replica
-/// can no longer take over early.
-async fn withdraw_replicas(engine: Arc<Engine>) {
-    let live_links = &engine.replication.replicas.live_links;
-    loop {
-        let count = live_links.next_withdrawals().await;
-        engine.report_acknowledgements();
-        while engine.cluster.read(|state| state.is_withdrawing()) == Some(true) {
-            tokio::time::sleep(WITHDRAWAL_POLL).await;
-        }
-        live_links.complete_withdrawals(count);
     }
 }

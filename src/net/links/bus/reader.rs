@@ -96,7 +96,7 @@ impl Reader {
         let (count, size) = messages.clone().fold((0, 0), |(count, size), next| (count + 1, size + next.light_len()));
         if self.engine.cluster.read(|state| state.on_published(self.id, &sender, is_sharded, count)) == Some(true) {
             let mut wakes = PendingWakes::default();
-            messages.for_each(|published| deliver_to_clients(&self.engine, &published, &mut wakes));
+            messages.for_each(|published| self.engine.deliver_published(&published, &mut wakes));
         }
         Ok(size)
     }
@@ -118,12 +118,4 @@ impl Reader {
         }
         Ok(())
     }
-}
-
-/// Sends a message of another node to the subscribers on this node.
-pub fn deliver_to_clients(engine: &Engine, published: &Published<'_>, wakes: &mut PendingWakes) {
-    match published.is_sharded {
-        true => engine.pubsub.publish_to_shard(published.channel, published.message, wakes),
-        false => engine.pubsub.publish(published.channel, published.message, wakes),
-    };
 }

@@ -1,32 +1,25 @@
-//! Does the tasks of atomic moves. `cluster::moves` decides them.
+//! Runs the jobs of atomic moves. `cluster::moves` decides them.
 //!
 //! ```text
 //! source: thread "slot-export" writes the keys and their changes --> target: a worker runs them (`engine/cluster/slot_imports.rs`)
 //!         thread "slot-signals" reads the signals of the target <---
 //! ```
-//! [`Mover::run`] is called by the thread that changed the cluster state, so it never waits.
+//! [`Mover::start`] is called by the thread that changed the cluster state, so it never waits.
 
 mod export;
-pub(super) mod removal;
 pub(super) mod strays;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::task::{Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-use self::export::{ExportHandle, Order};
 use super::peer;
-use crate::base::slot_set::SlotSet;
-use crate::cluster::NodeId;
-use crate::cluster::moves::protocol::migrate_words;
-use crate::cluster::moves::{MoveEvent, MoveName, MoveTask, Phase};
+use crate::cluster::moves::{MoveEvent, MoveName, Phase};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
+use crate::engine::cluster::actions::MoveJob;
 use crate::persistence::service::PersistenceService;
 use crate::resp::write_command;
 
@@ -37,12 +30,11 @@ pub struct Mover {
     engine: Arc<Engine>,
     /// Set when the data set is loaded.
     service: OnceLock<Arc<PersistenceService>>,
-    exports: Mutex<BTreeMap<MoveName, ExportHandle>>,
 }
 
 impl Mover {
     pub fn new(engine: Arc<Engine>) -> Mover {
-        Mover { engine, service: OnceLock::new(), exports: Mutex::default() }
+        Mover { engine, service: OnceLock::new() }
     }
 
     pub fn set_service(&self, service: Arc<PersistenceService>) {
@@ -53,40 +45,21 @@ impl Mover {
         self.service.get().expect("the bus starts after the data set is loaded").clone()
     }
 
-    /// Starts a task. Fails if no thread can be started for it. [`MoveTask::RemoveKeys`] is no task of the mover.
-    pub fn run(&self, name: MoveName, phase: Phase, task: MoveTask) -> io::Result<()> {
+    /// Starts a job. Fails if no thread can be started for it.
+    pub fn start(&self, name: MoveName, job: MoveJob) -> io::Result<()> {
         let engine = &self.engine;
-        match task {
-            MoveTask::Export { address, establish } => {
+        match job {
+            MoveJob::Export(export) => {
                 let service = self.service.get().ok_or_else(|| io::Error::other("the server is starting"))?.clone();
-                let (handle, export) = export::prepare(engine.clone(), service, address, establish);
-                self.exports.lock().insert(name, handle);
-                return spawn("slot-export", engine, name, move |_| export.run().map(|()| None));
+                spawn("slot-export", engine, name, move |engine| export::run(engine, &service, &export).map(|()| None))
             }
-            MoveTask::Request { address, slots, target } => {
-                let work = move |engine: &Engine| request(engine, &address, &slots, target).map(|()| None);
-                return spawn("slot-request", engine, name, work);
+            MoveJob::Request { address, command } => {
+                spawn("slot-request", engine, name, move |engine| request(engine, &address, &command).map(|()| None))
             }
-            MoveTask::SyncLog => {
-                return spawn("slot-sync", engine, name, move |engine| sync_log(engine).map(|()| Some(phase)));
+            MoveJob::SyncLog(phase) => {
+                spawn("slot-sync", engine, name, move |engine| sync_log(engine).map(|()| Some(phase)))
             }
-            MoveTask::Drain => self.order(name, Order::Drain),
-            MoveTask::Accept => engine.cluster.imports.find(name).iter().for_each(|import| import.accept()),
-            MoveTask::Send(signal) => match engine.cluster.imports.find(name) {
-                Some(import) => import.send(signal, engine),
-                None => self.order(name, Order::Send(signal)),
-            },
-            MoveTask::Close { failure } => match engine.cluster.imports.find(name) {
-                Some(import) => import.close(failure),
-                None => drop(self.exports.lock().remove(&name)),
-            },
-            MoveTask::RemoveKeys(_) => unreachable!("the thread slot-removal removes keys"),
         }
-        Ok(())
-    }
-
-    fn order(&self, name: MoveName, order: Order) {
-        self.exports.lock().get(&name).iter().for_each(|export| export.order(order));
     }
 }
 
@@ -109,10 +82,10 @@ fn spawn(
     std::thread::Builder::new().name(thread_name.into()).spawn(run).map(drop)
 }
 
-/// Asks the owner of the slots to move them to `target`.
-fn request(engine: &Engine, address: &NodeAddress, slots: &SlotSet, target: NodeId) -> io::Result<()> {
+/// Asks the owner of the slots to move them to this node.
+fn request(engine: &Engine, address: &NodeAddress, words: &[String]) -> io::Result<()> {
     let mut command = Vec::new();
-    write_command(&mut command, &migrate_words(slots, target.as_str()));
+    write_command(&mut command, words);
     peer::connect(engine, address, &command).map(drop)
 }
 

@@ -1,6 +1,6 @@
 //! Does the tasks for stray keys, each on a thread of its own. `cluster::moves::stray_keys` decides them.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::stray_keys::{Finding, OwnerReply, StrayTask};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
-use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::persistence::service::PersistenceService;
 
 /// Starts a task, which reports its result to the cluster state. The caller must not be carrying out actions.
@@ -39,12 +38,7 @@ fn run(engine: &Engine, service: &PersistenceService, task: StrayTask) {
             let findings = questions.into_iter().map(|(address, slots)| ask(engine, &address, slots)).collect();
             engine.administer_cluster(|state| state.on_owners_asked(findings));
         }
-        StrayTask::Remove { slots, saved } => {
-            let removed = remove(engine, service, &slots, &saved).inspect_err(|error| {
-                tracing::warn!("The keys in the slots of other nodes cannot be saved, and stay hidden: {error}");
-            });
-            engine.administer_cluster(|state| state.on_strays_removed(removed.ok().map(|()| &*slots)));
-        }
+        StrayTask::Remove { slots, saved } => service.remove_stray_keys(&slots, &saved),
     }
 }
 
@@ -59,14 +53,4 @@ fn ask(engine: &Engine, owner: &NodeAddress, slots: SlotSet) -> Finding {
         Some(Err(_)) | None => OwnerReply::Silence,
     };
     Finding { slots, slots_with_keys, reply }
-}
-
-fn remove(engine: &Engine, service: &PersistenceService, slots: &SlotSet, saved: &SlotSet) -> io::Result<()> {
-    let remark = match saved.is_empty() {
-        true => "They came from the snapshot".to_owned(),
-        false => format!("{} has them as commands", service.save_discarded_keys(saved)?.display()),
-    };
-    let count: usize = slots.iter().map(|id| engine.remove_foreign_keys(id, ForeignSlots::Moved)).sum();
-    tracing::warn!("{count} keys are removed, because other nodes own their {} slots. {remark}.", slots.len());
-    Ok(())
 }
