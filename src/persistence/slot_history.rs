@@ -28,7 +28,7 @@ impl LogHistory {
         let segments = log.journal.unreleased_segments();
         let version = log.tablespace.current();
         let skipped = |slot| if is_wanted(slot) { version.slot_log(slot).last_sequence } else { u64::MAX };
-        let index = log.index(&segments, &Vec::from_iter(SlotId::all().map(skipped)), &mut || pacer.pause());
+        let index = log.index(&segments, &Vec::from_iter(SlotId::all_in_log().map(skipped)), &mut || pacer.pause());
         LogHistory { version, index }
     }
 

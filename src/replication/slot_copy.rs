@@ -286,7 +286,7 @@ fn find_runs(bytes: &[u8], slots: &SlotSet) -> Result<Vec<(SlotId, Range<usize>)
         }
         match runs.last_mut() {
             Some((last, range)) if *last == slot => range.end += length,
-            _ if slots.contains(slot) => runs.push((slot, at..at + length)),
+            _ if slot != SlotId::CATALOG && slots.contains(slot) => runs.push((slot, at..at + length)),
             _ => return Err(CopyError::ForeignSlot(slot)),
         }
         at += length;

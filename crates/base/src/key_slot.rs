@@ -3,12 +3,29 @@
 
 /// Number of hash slots.
 pub const SLOT_COUNT: usize = 16_384;
+/// Number of slots in the log: the hash slots, and [`SlotId::CATALOG`].
+pub const LOG_SLOT_COUNT: usize = SLOT_COUNT + 1;
 
-/// The number of a hash slot, below [`SLOT_COUNT`].
+/// The number of a hash slot, below [`SLOT_COUNT`]. In the log, it can also be [`SlotId::CATALOG`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SlotId(u16);
 
 impl SlotId {
+    /// The slot whose records store the data that belongs to no key, such as functions and indexes. It is no hash slot:
+    /// it has no keys and no owner, and no [`SlotSet`](crate::slot_set::SlotSet) can contain it.
+    pub const CATALOG: SlotId = SlotId(SLOT_COUNT as u16);
+
+    /// Like [`SlotId::new`], but also accepts the number of [`SlotId::CATALOG`].
+    #[inline]
+    pub fn in_log(number: u16) -> Option<SlotId> {
+        (usize::from(number) < LOG_SLOT_COUNT).then_some(SlotId(number))
+    }
+
+    /// Returns all hash slots in ascending order, and then [`SlotId::CATALOG`].
+    pub fn all_in_log() -> impl Iterator<Item = SlotId> + Clone {
+        (0..LOG_SLOT_COUNT as u16).map(SlotId)
+    }
+
     /// Returns `None` if `number` is not below [`SLOT_COUNT`].
     pub fn new(number: u16) -> Option<SlotId> {
         (usize::from(number) < SLOT_COUNT).then_some(SlotId(number))
@@ -28,7 +45,7 @@ impl SlotId {
         self.0
     }
 
-    /// Returns all slots in ascending order.
+    /// Returns all hash slots in ascending order.
     pub fn all() -> impl Iterator<Item = SlotId> + Clone {
         (0..SLOT_COUNT as u16).map(SlotId)
     }

@@ -306,7 +306,7 @@ impl Checkpointer {
         std::thread::scope(|scope| {
             let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
             let mut helpers = Helpers::start(scope, pacer.helper_count(), work);
-            for slot in SlotId::all() {
+            for slot in SlotId::all_in_log() {
                 if pacer.is_cancelled() {
                     return Err(io::ErrorKind::Interrupted.into());
                 }

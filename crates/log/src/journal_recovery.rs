@@ -62,7 +62,7 @@ use super::segment_scan::{self, SegmentScan};
 use super::sequence_check::SequenceCheck;
 use super::slot_index::{IndexBuilder, PieceLimits, SlotIndex};
 use super::storage::Storage;
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 /// Lane number of segments whose lane is unknown.
 pub const UNKNOWN_LANE: u32 = u32::MAX;
@@ -277,13 +277,14 @@ pub fn recover_journal_with(
     limits: &PieceLimits,
 ) -> Result<RecoveredJournal, JournalRecoveryError> {
     let mut files = JournalFiles::list(storage)?;
-    let checkpointed: Vec<u64> = SlotId::all().map(last_checkpointed).collect();
+    let checkpointed: Vec<u64> = SlotId::all_in_log().map(last_checkpointed).collect();
     let file_bytes = files.files.values().map(|file| file.segment.bytes().len()).sum();
     let mut builder = IndexBuilder::new(&checkpointed, file_bytes, Some(storage), limits);
     files.find_live_segments(expected, &mut builder)?;
     files.check_links()?;
     let durable_by_segment = files.durable_ends();
-    let mut decisions = RecoveryDecisions { refused_slots: vec![false; SLOT_COUNT], ..RecoveryDecisions::default() };
+    let mut decisions =
+        RecoveryDecisions { refused_slots: vec![false; LOG_SLOT_COUNT], ..RecoveryDecisions::default() };
     for number in files.in_lane_order() {
         decisions.classify_segment(&files, number, durable_by_segment[&number], &checkpointed)?;
     }

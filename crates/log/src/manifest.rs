@@ -18,7 +18,7 @@ use std::sync::Arc;
 use super::extents::{EXTENT_UNITS_MAX, Extent, FILE_UNITS_MAX, HEADER_UNITS, UNIT_BYTES};
 use super::record::{NUMBER_MAX, RECORD_HEADER_BYTES as RECORD_BYTES_MIN};
 use super::storage::Storage;
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 pub const FILE_NAME: &str = "manifest";
 pub const TEMPORARY_FILE_NAME: &str = "manifest.new";
@@ -312,7 +312,7 @@ pub fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
     let end_count = fields.u32()? as usize;
     debug_assert_eq!(body.len() - fields.0.len(), HEADER_BYTES);
     let journal_bytes = head_count.saturating_mul(8).saturating_add(end_count.saturating_mul(SEGMENT_END_BYTES));
-    if slot_count > SLOT_COUNT || journal_bytes > fields.0.len() {
+    if slot_count > LOG_SLOT_COUNT || journal_bytes > fields.0.len() {
         return Err(ManifestError::Invalid("its counts are too high".to_owned()));
     }
     let heads = (0..head_count).map(|_| fields.u64()).collect::<Result<Vec<u64>, _>>()?;
@@ -345,7 +345,7 @@ pub fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
 fn decode_slot(fields: &mut FieldReader<'_>) -> Result<(SlotId, SlotLog), ManifestError> {
     let number = fields.u16()?;
     let wrong = |what: &str| ManifestError::Invalid(format!("slot {number}: {what}"));
-    let slot = SlotId::new(number).ok_or_else(|| wrong("no such slot"))?;
+    let slot = SlotId::in_log(number).ok_or_else(|| wrong("no such slot"))?;
     let extent_count = usize::from(fields.u16()?);
     let checksum = fields.u32()?;
     let sequence = fields.u64()?;
@@ -500,7 +500,7 @@ mod tests {
                 "slot 16383 out of order",
                 with_valid_checksum(|bytes| bytes[entry..entry + 2].copy_from_slice(&[0xff, 0x3f])),
             ),
-            ("no such slot", with_valid_checksum(|bytes| bytes[entry..entry + 2].copy_from_slice(&[0, 0x40]))),
+            ("no such slot", with_valid_checksum(|bytes| bytes[entry..entry + 2].copy_from_slice(&[1, 0x40]))),
             ("out of bounds", with_valid_checksum(|bytes| bytes[entry + 56] = 1)),
             ("out of bounds", with_valid_checksum(|bytes| bytes[entry + 57] = 0)),
             ("out of bounds", with_valid_checksum(|bytes| bytes[entry + 52] = 0)),

@@ -270,7 +270,7 @@ pub fn read(bytes: &[u8], epoch: u64) -> RecordReadResult<'_> {
     }
     let sum = crc32fast::hash(&bytes[CHECKSUM_START..effect_end]);
     if sum ^ spread_epoch(epoch) != u32::from_le_bytes(array_at(bytes, CHECKSUM_OFFSET)) {
-        return RecordReadResult::Corrupt(RecordFault::Checksum(SlotId::new(fields.slot())));
+        return RecordReadResult::Corrupt(RecordFault::Checksum(SlotId::in_log(fields.slot())));
     }
     let Some(header) = fields.header() else { return RecordReadResult::Corrupt(RecordFault::Invalid) };
     let effect = EncodedEffect(&bytes[RECORD_HEADER_BYTES..effect_end]);
@@ -334,7 +334,7 @@ impl HeaderFields {
     /// number above `NUMBER_MAX`.
     #[inline]
     fn header(&self) -> Option<RecordHeader> {
-        let slot = SlotId::new(self.slot());
+        let slot = SlotId::in_log(self.slot());
         let kind = match (self.rest >> 16) as u8 {
             0 if slot.is_some() => RecordKind::Effect,
             1 if self.slot() == NO_SLOT => RecordKind::Synced,

@@ -81,7 +81,7 @@ impl SequenceCheck {
     ) -> SequenceCheck {
         let has_gap =
             |slot: &SlotId| !refused[slot.index()] && !index.totals(*slot).continues(checkpointed[slot.index()]);
-        let slots: Vec<SlotId> = SlotId::all().filter(has_gap).collect();
+        let slots: Vec<SlotId> = SlotId::all_in_log().filter(has_gap).collect();
         if slots.is_empty() {
             return SequenceCheck::default();
         }

@@ -30,8 +30,7 @@ use super::record::{self, RECORD_HEADER_BYTES, Record};
 use super::segment::Segment;
 use super::storage::Storage;
 use cairn_base::budget::{Budget, Lease};
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
-use cairn_base::slot_set::SlotSet;
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 /// How many records ahead the iterator prefetches.
 const PREFETCH_DISTANCE: usize = 16;
@@ -98,8 +97,8 @@ fn hash_sequence(sequence: u64) -> u64 {
 
 /// The effects in several segments, by slot and sequence number.
 pub struct SlotIndex {
-    /// The segments that have records of the index, each with the slots of these records.
-    segments: Vec<(Arc<Segment>, SlotSet)>,
+    /// The segments that have records of the index, each with a flag for each slot of these records.
+    segments: Vec<(Arc<Segment>, Vec<bool>)>,
     totals: Vec<SlotTotals>,
     /// Start of each slot's range in `positions`. An extra last element holds `positions.len()`.
     slot_starts: Vec<u32>,
@@ -135,7 +134,7 @@ impl MappedBytes {
 impl SlotIndex {
     /// Indexes all effects up to the current ends of the segments, and leaves them in place.
     pub fn build(segments: &[Arc<Segment>], pause: &mut dyn FnMut()) -> SlotIndex {
-        IndexBuilder::in_place(&[0; SLOT_COUNT]).add_all(segments, pause)
+        IndexBuilder::in_place(&[0; LOG_SLOT_COUNT]).add_all(segments, pause)
     }
 
     /// Indexes the effects up to the current ends of the segments. `skipped` has a sequence number for each slot: the
@@ -168,12 +167,12 @@ impl SlotIndex {
 
     /// Returns the slots that have records, in ascending order.
     pub fn slots(&self) -> impl Iterator<Item = SlotId> + '_ {
-        SlotId::all().filter(|slot| self.totals(*slot).records > 0)
+        SlotId::all_in_log().filter(|slot| self.totals(*slot).records > 0)
     }
 
     /// Returns the numbers of the segments that have records of a slot.
     pub(super) fn segments_of(&self, slot: SlotId) -> impl Iterator<Item = u64> + '_ {
-        self.segments.iter().filter(move |(_, slots)| slots.contains(slot)).map(|(segment, _)| segment.number())
+        self.segments.iter().filter(move |(_, slots)| slots[slot.index()]).map(|(segment, _)| segment.number())
     }
 
     /// Returns the records of a slot in the order of their sequence numbers.

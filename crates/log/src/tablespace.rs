@@ -32,7 +32,7 @@ use super::live_size::LiveSizes;
 use super::manifest::{self, JournalBounds, Manifest, ManifestError, SlotLog};
 use super::slot_log_reader::{SlotFault, SlotFaultCause};
 use super::storage::{Storage, StorageFile};
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 use cairn_base::lock_order::{LockRank, OrderedMutex};
 use cairn_base::memory::{Gauge, size_class};
 
@@ -82,7 +82,7 @@ pub struct TablespaceVersion {
 
 /// Returns the slots that have a log.
 pub(super) fn existing_logs(slots: &[Option<Arc<SlotLog>>]) -> impl Iterator<Item = (SlotId, &SlotLog)> + Clone {
-    slots.iter().enumerate().filter_map(|(number, log)| Some((SlotId::new(number as u16)?, log.as_deref()?)))
+    slots.iter().enumerate().filter_map(|(number, log)| Some((SlotId::in_log(number as u16)?, log.as_deref()?)))
 }
 
 static EMPTY_LOG: SlotLog = SlotLog {
@@ -97,7 +97,7 @@ static EMPTY_LOG: SlotLog = SlotLog {
 
 impl TablespaceVersion {
     fn new(manifest: Manifest, files: Arc<TablespaceFiles>) -> TablespaceVersion {
-        let mut slots = vec![None; SLOT_COUNT].into_boxed_slice();
+        let mut slots = vec![None; LOG_SLOT_COUNT].into_boxed_slice();
         for (slot, log) in manifest.slots {
             slots[slot.index()] = Some(log);
         }
@@ -121,7 +121,7 @@ impl TablespaceVersion {
 
     /// Returns the last sequence number in the log of each slot.
     pub fn last_sequences(&self) -> Vec<u64> {
-        SlotId::all().map(|slot| self.slot_log(slot).last_sequence).collect()
+        SlotId::all_in_log().map(|slot| self.slot_log(slot).last_sequence).collect()
     }
 
     /// Returns the logs of all slots that a checkpoint has ever written, in ascending order.

@@ -94,7 +94,8 @@ impl Drop for Helper {
 pub(super) struct Helpers(Vec<Helper>);
 
 fn helper_of(slot: SlotId, count: usize) -> Option<usize> {
-    (slot.index() / GROUP_SLOTS).checked_rem(count)
+    // The catalog does not fill a group.
+    (slot.index() / GROUP_SLOTS).checked_rem(count).filter(|_| slot != SlotId::CATALOG)
 }
 
 impl Helpers {

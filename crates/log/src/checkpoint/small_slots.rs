@@ -46,6 +46,9 @@ impl SlotRules {
     ) -> SlotPlan {
         if !self.is_compaction_due(log, pending, options) {
             return SlotPlan::Append;
+        } else if slot == SlotId::CATALOG {
+            // It has no keys from which a base could be read.
+            return SlotPlan::Compact;
         }
         let is_large = log.bytes + pending.bytes > self.large_slot_bytes
             || self.live_slots.as_ref().is_some_and(|live| live.is_larger_than(slot, self.large_slot_bytes, pacer));

@@ -72,7 +72,7 @@ impl LaneState {
     pub(super) fn decode(words: [u64; WORDS]) -> Option<LaneState> {
         let mut state = LaneState { records: words[RECORDS], is_in_doubt: words[IN_DOUBT] != 0, ..Default::default() };
         if let records @ 1.. = words[NEXT_RECORDS].checked_sub(words[RECORDS])? {
-            let slot = SlotId::new(u16::try_from(words[SLOT]).ok()?)?;
+            let slot = SlotId::in_log(u16::try_from(words[SLOT]).ok()?)?;
             state.log_write = Some(LogWrite { slot, sequence: words[SEQUENCE], records });
         }
         if words[OPEN] != 0 {

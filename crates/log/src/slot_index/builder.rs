@@ -13,8 +13,7 @@ use crate::record::{self, RecordHeader};
 use crate::segment::Segment;
 use crate::storage::Storage;
 use cairn_base::budget::Lease;
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
-use cairn_base::slot_set::SlotSet;
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 /// A larger piece would save nothing: its runs are long enough for any disk.
 const PIECE_BYTES_MAX: usize = 128 << 20;
@@ -42,7 +41,8 @@ struct Source {
     number: u64,
     /// Offset after the last of these records. The segment can grow meanwhile.
     end: usize,
-    slots: SlotSet,
+    /// True for each slot of these records.
+    slots: Vec<bool>,
 }
 
 /// Sorts records in pieces.
@@ -72,7 +72,7 @@ impl<'a> IndexBuilder<'a> {
     pub(super) fn in_place(skipped: &'a [u64]) -> IndexBuilder<'a> {
         IndexBuilder {
             skipped,
-            totals: vec![SlotTotals::default(); SLOT_COUNT],
+            totals: vec![SlotTotals::default(); LOG_SLOT_COUNT],
             sources: Vec::new(),
             sorter: None,
             piece_bytes: usize::MAX,
@@ -117,11 +117,11 @@ impl<'a> IndexBuilder<'a> {
         let Some(slot) = wanted_slot(&header, self.skipped) else { return };
         self.totals[slot.index()].add(header.sequence, raw.len());
         let source = self.sources.iter().rposition(|source| source.number == number).unwrap_or_else(|| {
-            self.sources.push(Source { number, end: 0, slots: SlotSet::default() });
+            self.sources.push(Source { number, end: 0, slots: vec![false; LOG_SLOT_COUNT] });
             self.sources.len() - 1
         });
         self.sources[source].end = offset + raw.len();
-        self.sources[source].slots.insert(slot);
+        self.sources[source].slots[slot.index()] = true;
         let original = IndexedRecord { sequence: header.sequence, position: RecordPosition::new(source, offset) };
         if let Some(sorter) = &mut self.sorter
             && let Err(error) = sorter.add(slot, original, (raw, number), pause)

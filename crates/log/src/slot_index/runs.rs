@@ -20,11 +20,11 @@ use std::sync::Arc;
 use super::{MappedBytes, PieceLimits, SortedRecords};
 use crate::record::{self, RecordReadResult};
 use crate::storage::{Mapping, Storage, StorageFile};
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 /// Message of the panic if a record is wrong. The journal still has the record, so the next attempt can succeed.
 pub(super) const DAMAGE: &str = "the temporary file of the journal is damaged";
-const TABLE_BYTES: usize = (SLOT_COUNT + 1) * size_of::<u32>();
+const TABLE_BYTES: usize = (LOG_SLOT_COUNT + 1) * size_of::<u32>();
 const WRITE_BYTES: usize = 64 << 10;
 const WINDOW_BYTES_MIN: usize = 16 << 10;
 const WINDOW_BYTES_MAX: usize = 256 << 10;
@@ -68,7 +68,7 @@ impl<'a> RunWriter<'a> {
         };
         let (start, mut written) = (self.file_bytes, 0);
         let (mut buffer, mut table) = (Vec::new(), Vec::with_capacity(TABLE_BYTES));
-        for slot in SlotId::all() {
+        for slot in SlotId::all_in_log() {
             table.extend_from_slice(&((written + buffer.len()) as u32).to_le_bytes());
             for entry in sorted.slot_records(slot) {
                 let raw = &piece[entry.position.offset()..];

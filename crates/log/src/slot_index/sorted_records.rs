@@ -3,7 +3,7 @@
 //! Each slot has its own range in one array. The records of a lane are already in order, so sorting a range only merges
 //! a few sorted runs.
 
-use cairn_base::key_slot::{SLOT_COUNT, SlotId};
+use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 const OFFSET_BITS: u32 = 40;
 /// Number of records that are read between two pauses.
@@ -51,7 +51,7 @@ impl SortedRecords {
         records: impl Iterator<Item = (SlotId, IndexedRecord)> + Clone,
         pause: &mut dyn FnMut(),
     ) -> SortedRecords {
-        let mut counts = vec![0; SLOT_COUNT];
+        let mut counts = vec![0; LOG_SLOT_COUNT];
         records.clone().for_each(|(slot, _)| counts[slot.index()] += 1);
         SortedRecords::with_counts(counts.into_iter(), records, pause)
     }
@@ -65,7 +65,7 @@ impl SortedRecords {
         let mut slot_starts = vec![0];
         counts.for_each(|count| slot_starts.push(slot_starts[slot_starts.len() - 1] + count));
         let empty = IndexedRecord { sequence: 0, position: RecordPosition(0) };
-        let (mut records, mut next) = (vec![empty; slot_starts[SLOT_COUNT] as usize], slot_starts.clone());
+        let (mut records, mut next) = (vec![empty; slot_starts[LOG_SLOT_COUNT] as usize], slot_starts.clone());
         for (number, (slot, record)) in (1..).zip(unsorted) {
             if number % RECORDS_PER_STEP == 0 {
                 pause();
@@ -73,7 +73,7 @@ impl SortedRecords {
             records[next[slot.index()] as usize] = record;
             next[slot.index()] += 1;
         }
-        assert_eq!(next[..SLOT_COUNT], slot_starts[1..], "each record was counted");
+        assert_eq!(next[..LOG_SLOT_COUNT], slot_starts[1..], "each record was counted");
         let mut sorted_count = 0;
         for range in slot_starts.windows(2).filter(|range| range[1] - range[0] > 1) {
             let records = &mut records[range[0] as usize..range[1] as usize];

@@ -10,7 +10,7 @@ use cairn_base::random::Rng;
 
 const SEGMENT_BYTES: usize = 1 << 20;
 const SLOTS: [u16; 6] = [0, 1, 255, 256, 9000, 16_383];
-static NOTHING_SKIPPED: [u64; SLOT_COUNT] = [0; SLOT_COUNT];
+static NOTHING_SKIPPED: [u64; LOG_SLOT_COUNT] = [0; LOG_SLOT_COUNT];
 
 /// The values that each slot has got, in order.
 type Model = BTreeMap<SlotId, Vec<Vec<u8>>>;
@@ -56,7 +56,7 @@ fn check_slot(index: &SlotIndex, slot: SlotId, skipped: u64, values: &[Vec<u8>])
 fn each_slot_has_its_records_in_order_with_pieces_of_any_size() {
     for (seed, piece_bytes) in (0..).zip([3000, 20_000, 100_000, 300_000, usize::MAX]) {
         let ((segments, model), disk) = (random_journal(seed, 500), SimulatedDisk::new(0, 0));
-        let skipped = Vec::from_iter((0..SLOT_COUNT as u64).map(|slot| slot % 2 * 20));
+        let skipped = Vec::from_iter((0..LOG_SLOT_COUNT as u64).map(|slot| slot % 2 * 20));
         let index = SlotIndex::build_in_pieces(&segments, &skipped, Some(&disk), &limits(piece_bytes), &mut || ());
         assert_eq!(index.runs.is_some(), piece_bytes <= 100_000, "seed {seed}");
         assert!(index.slots().eq(model.keys().copied()));
