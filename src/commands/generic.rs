@@ -29,7 +29,7 @@ use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
-use crate::store::{Db, DbIndex, Entry, ValueType};
+use crate::store::{Db, DbIndex, Entry};
 use crate::types::features::Feature;
 
 const SAME_OBJECT: ReplyError = ReplyError::new("ERR source and destination objects are the same");
@@ -255,8 +255,7 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let no_links = Links::named_by(cx, from).map(|_| Links::default());
         no_links.iter().for_each(|links| links.keep_only(copied));
         cx.keyspace.effect = copy_effect(cx, args, db, no_links.as_ref())?;
-        let value_type = copied.view().value_type();
-        if value_type.is_sketch() || matches!(value_type, ValueType::Suggestions | ValueType::VectorSet) {
+        if Feature::has_own_command(copied.view(), [&b"COPY"[..]].into_iter()) {
             cx.engine().on_newer_write(Feature::OwnWrites);
         }
     }

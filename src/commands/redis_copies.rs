@@ -1,22 +1,26 @@
 //! Keeps Redis and Cairn equal as primary and replica, after a write that can have another result in Redis.
 
-use cairn_json::Dialect;
-
 use super::arguments::is_word;
 use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
 use crate::execution::replication::copy_check::{before_propagation, note_failure};
 use crate::resp::ReplyError;
 use crate::types::features::Feature;
+use crate::types::peer::Product;
 
-fn is_from_redis_primary(cx: &Cx<'_>) -> bool {
-    cx.session.is_from_primary() && cx.engine().json_dialect_of_stream() != Dialect::Cairn
+/// Returns the product that has run the command first.
+pub(super) fn author(cx: &Cx<'_>) -> Product {
+    match cx.session.origin {
+        Origin::Primary { .. } => cx.engine().stream_author(),
+        Origin::File { author } => author,
+        _ => Product::Cairn,
+    }
 }
 
 /// Returns true if the command comes from an append-only file of Redis.
 pub(super) fn is_imported(cx: &Cx<'_>) -> bool {
     // A rewind also has the origin of a file, but its commands come from Cairn.
-    matches!(cx.session.origin, Origin::File { dialect } if dialect != Dialect::Cairn)
+    cx.session.is_from_file() && author(cx) != Product::Cairn
 }
 
 /// Records a failure, which this replica or the import handles after the request.
@@ -29,7 +33,7 @@ pub(super) fn report(cx: &mut Cx<'_>, error: &ReplyError) {
 /// An import reports the key.
 pub(super) fn note_other_result(cx: &mut Cx<'_>, key: &[u8]) {
     cx.engine().on_newer_write(Feature::OwnWrites);
-    if is_from_redis_primary(cx) {
+    if cx.session.is_from_primary() && author(cx) != Product::Cairn {
         report(cx, &cairn_json::Error::OtherMeaning.into());
     }
     flag_imported_key(cx, key);

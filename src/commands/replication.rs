@@ -5,8 +5,6 @@ pub(super) mod valkey_stream;
 
 use std::sync::Arc;
 
-use cairn_json::Dialect;
-
 use super::arguments::ArgumentReader;
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
@@ -19,12 +17,12 @@ use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_E
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
-use crate::replication::replica_options::{
-    JSON_CAPABILITY, JSON_RESULTS_OPTION, WRITE_DEFAULTS_OPTION, parse_unsigned,
-};
+use crate::replication::replica_options::{JSON_RESULTS_OPTION, WRITE_DEFAULTS_OPTION, parse_unsigned};
 use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
 use crate::replication::takeover::{Obstacle, Takeover};
 use crate::resp::ReplyError;
+use crate::types::features::Feature;
+use crate::types::peer::Product;
 
 /// SYNC: starts a full sync. The replication stream follows.
 pub fn sync(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
@@ -79,16 +77,16 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     Ok(())
 }
 
-/// Returns true if the JSON dialect or the write defaults have changed since this server told them to the replica.
+/// Returns true if the author or the write defaults of the stream have changed since this server told them to the replica.
 fn has_outdated_announcement(cx: &Cx<'_>) -> bool {
     let Some(replica) = &cx.session.replica else { return false };
     let (engine, options) = (cx.engine(), replica.options.lock());
-    options.announced_dialect.is_some_and(|dialect| dialect != engine.json_dialect_of_stream())
+    options.announced_author.is_some_and(|author| author != engine.stream_author())
         || options.announced_write_defaults.as_ref().is_some_and(|words| *words != engine.write_defaults_of_stream())
 }
 
 /// REPLCONF option value [option value ...]. ACK, GETACK and JSON-RESULTS have no reply. HISTORY returns the
-/// replication ids. If the arguments have `capa cairn-json`, the reply also names the JSON dialect of the stream:
+/// replication ids. If the arguments have `capa cairn-json`, the reply also names the author of the stream:
 /// `+OK cairn`.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
@@ -124,11 +122,12 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             option => set_replica_option(cx, option, value)?,
         }
     }
-    match cx.session.replica.as_ref().filter(|_| args.contains(&JSON_CAPABILITY.as_bytes())) {
+    let asks_for_author = args.iter().any(|word| Feature::of_word(word) == Some(Feature::Json));
+    match cx.session.replica.as_ref().filter(|_| asks_for_author) {
         Some(replica) => {
-            let dialect = cx.worker.engine.json_dialect_of_stream();
-            replica.options.lock().announced_dialect = Some(dialect);
-            cx.reply.simple(&format!("OK {}", dialect.name()));
+            let author = cx.worker.engine.stream_author();
+            replica.options.lock().announced_author = Some(author);
+            cx.reply.simple(&format!("OK {}", author.name()));
         }
         None => cx.reply.ok(),
     }
@@ -141,7 +140,7 @@ fn reply_write_defaults(cx: &mut Cx<'_>) -> CommandResult {
     if let Some(replica) = &cx.session.replica {
         replica.options.lock().announced_write_defaults = Some(words.clone());
     }
-    if words.is_empty() && cx.engine().json_dialect_of_stream() == Dialect::Redis8 {
+    if words.is_empty() && cx.engine().stream_author() == Product::Redis8 {
         return Err(ReplyError::new("ERR the Redis at the start of this chain has refused CONFIG GET"));
     }
     cx.reply.map(words.len() / 2);
@@ -349,9 +348,7 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
-    use crate::rdb::RdbDialect;
-    use crate::replication::replica_options::SyncContent;
-    use crate::types::features::Feature;
+    use crate::types::features::FeatureSet;
 
     #[test]
     fn replconf_stores_the_options_of_a_replica() {
@@ -374,31 +371,15 @@ mod tests {
             ("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"),
         ]);
         let wants = server.session(0).replica.as_ref().unwrap().options.lock().clone();
-        assert!(wants.supports_eof && wants.supports_psync2 && !wants.rdb_only);
-        assert_eq!((wants.listening_port, wants.address.as_deref()), (7001, Some("host")));
+        assert!(wants.has(Feature::Delimiter) && wants.has(Feature::Psync2) && !wants.rdb_only);
+        assert_eq!((wants.listening_port, wants.address.as_deref()), (Some(7001), Some("host")));
+        let content = wants.content();
         assert_eq!(
-            wants.rdb_content,
-            SyncContent {
-                rdb_version: None,
-                keys: false,
-                functions: true,
-                dialect: RdbDialect::Valkey,
-                moment_ms: None,
-                missing: [
-                    Feature::Redis8Data,
-                    Feature::Redis8Commands,
-                    Feature::Json,
-                    Feature::Search,
-                    Feature::DeepJson,
-                    Feature::NewestCommands,
-                    Feature::VectorSets,
-                    Feature::Sketches,
-                    Feature::TimeSeries
-                ]
-                .into_iter()
-                .collect()
-            }
+            (content.keys, content.functions, content.moment_ms, content.rdb_version),
+            (false, true, None, None)
         );
+        assert_eq!(content.peer.without(FeatureSet::DATA), FeatureSet::VALKEY_FORMAT.without(FeatureSet::DATA));
+        assert!(content.peer.has(Feature::Hsetex) && !content.peer.has(Feature::Json));
     }
 
     #[test]

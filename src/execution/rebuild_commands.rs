@@ -16,7 +16,6 @@ use crate::resp::ReplyError;
 use crate::store::{DbIndex, EntryRef, ValueType};
 use crate::types::features::Feature;
 use crate::types::rebuild::{emit_rebuild_commands, emit_string_in_parts};
-use crate::types::vector_set::LOAD_COMMAND;
 
 /// The effect of a value with more memory goes to a file.
 const IN_MEMORY_BYTES_MAX: usize = 1 << 20;
@@ -95,10 +94,7 @@ pub fn prepare_rebuild_effect(
     }
     let commands = rebuild_effect(entry, db, key);
     reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
-    if entry.value_type().is_sketch()
-        || entry.has_type(ValueType::TimeSeries)
-        || commands.iter().any(|command| command.arguments().next() == Some(LOAD_COMMAND))
-    {
+    if Feature::has_own_command(entry, commands.iter().filter_map(|command| command.arguments().next())) {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
     Ok(commands)

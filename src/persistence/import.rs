@@ -13,8 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_json::Dialect;
-
 use super::catalog;
 use super::log_directory::{LogDirectory, NewLog};
 use super::log_store::{LogOptions, LogSizes, LogStore};
@@ -48,7 +46,7 @@ use crate::rdb::{
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::types::json::dialect_of_version;
+use crate::types::peer::Product;
 use crate::types::rebuild::emit_rebuild_commands;
 
 /// Files of a Redis data set.
@@ -475,13 +473,13 @@ impl<'e> Importer<'e> {
         let mut worker = Worker::detached(engine.clone(), (*config).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(handle));
-        let dialect = match config.aof_load_json_dialect {
-            JsonDialect::Auto => Dialect::Unknown,
-            JsonDialect::Redis8 => Dialect::Redis8,
-            JsonDialect::RedisStack => Dialect::Redis7,
-            JsonDialect::ValkeyJson => Dialect::Valkey,
+        let author = match config.aof_load_json_dialect {
+            JsonDialect::Auto => Product::Unknown,
+            JsonDialect::Redis8 => Product::Redis8,
+            JsonDialect::RedisStack => Product::Redis7,
+            JsonDialect::ValkeyJson => Product::Valkey,
         };
-        session.origin = Origin::File { dialect };
+        session.origin = Origin::File { author };
         Importer {
             engine,
             executor: Executor::new(worker, Arc::new(CommandLookup::for_stream(&config))),
@@ -633,9 +631,9 @@ impl<'e> Importer<'e> {
                 self.selected_db = parse_u64(value).map_or(0, |db| DbIndex::try_from(db).unwrap_or(DbIndex::MAX));
                 Ok(())
             }
-            RdbEvent::Aux { name, value } if let Some(dialect) = dialect_of_version(name, value) => {
+            RdbEvent::Aux { name, value } if let Some(author) = Product::of_version_field(name, value) => {
                 if self.config.aof_load_json_dialect == JsonDialect::Auto {
-                    self.session.origin = Origin::File { dialect };
+                    self.session.origin = Origin::File { author };
                 }
                 Ok(())
             }
@@ -772,7 +770,7 @@ impl<'e> Importer<'e> {
         }
         if failure.cause == FailureCause::OtherMeaning {
             text += ". Send BGREWRITEAOF to that server, and import its new files";
-            if matches!(self.session.origin, Origin::File { dialect: Dialect::Unknown }) {
+            if matches!(self.session.origin, Origin::File { author: Product::Unknown }) {
                 text += ". For JSON, you can instead set \"aof-load-json-dialect\" to that server: redis8, redis-stack or \
                          valkey-json";
             }

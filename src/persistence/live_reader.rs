@@ -197,7 +197,7 @@ impl LiveReader {
             small_keys: Mutex::default(),
             large_values: Mutex::default(),
             memory,
-            newer_keys: Default::default(),
+            newer_keys: [const { OnceLock::new() }; _],
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use super::live_reader::{KeyEncoder, LiveReader, ReaderGroup};
-use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
+use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, peer_for, write_options};
 use super::snapshot_threads;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
@@ -18,10 +18,11 @@ use crate::config::Config;
 use crate::engine::Engine;
 use crate::log::checkpoint::Pacer;
 use crate::rdb::convert::to_rdb_value;
-use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
+use crate::rdb::{RdbWriteOptions, SavedKey};
 use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::Item;
 use crate::store::{DbIndex, EntryRef, SlotGuard};
+use crate::types::features::FeatureSet;
 use crate::types::{Form, LargeKey};
 
 /// Maximum number of threads. Each may use a quarter of a busy core, so four threads use one core.
@@ -38,7 +39,7 @@ impl KeyEncoder for RdbWriteOptions {
     }
 
     fn form(&self) -> Form {
-        Form::Rdb(self.dialect)
+        Form::Rdb(self.peer)
     }
 
     fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {
@@ -70,9 +71,9 @@ impl SlotObserver for SaveObserver {
 }
 
 /// Returns a reader in the RDB format, for all slots except `left_out`. The caller must add it as an observer.
-pub(super) fn new_reader(engine: &Engine, config: &Config, dialect: RdbDialect, left_out: &SlotSet) -> Arc<LiveReader> {
+pub(super) fn new_reader(engine: &Engine, config: &Config, peer: FeatureSet, left_out: &SlotSet) -> Arc<LiveReader> {
     let slots = SlotId::all().filter(|slot| !left_out.contains(*slot));
-    Arc::new(LiveReader::of_slots(&engine.keyspace, slots, Box::new(write_options(config, dialect)), 1))
+    Arc::new(LiveReader::of_slots(&engine.keyspace, slots, Box::new(write_options(config, peer)), 1))
 }
 
 /// Writes all keys of `reader`. Calls `check` for each key and between the parts of a large key, and stops at its error.
@@ -96,13 +97,13 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
 ) -> Result<SnapshotStats, String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
-    let (keyspace, dialect) = (&engine.keyspace, dialect_for(path, config));
+    let (keyspace, peer) = (&engine.keyspace, peer_for(path, config));
     let thread_count = snapshot_threads::count_for(used_memory_bytes).min(THREADS_MAX);
     let (readers, observer, catalog) = loop {
         let unsaved = engine.unsaved_slots();
         let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
         let readers =
-            Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
+            Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, peer))));
         let observer = Arc::new(SaveObserver { engine: engine.clone(), readers: readers.clone() });
         // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
         let (observer, catalog) = engine.change_feeds(|feeds| (feeds.add_observer(observer), engine.catalog.current()));
@@ -112,7 +113,7 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
         }
     };
     engine.persistence.fix_save_content();
-    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, catalog.items()).map_err(failed)?;
+    let mut file = SnapshotFile::create(path, config, peer, used_memory_bytes, catalog.items()).map_err(failed)?;
     let (first_error, pacer, to) = (OnceLock::new(), new_pacer(), file.writer());
     let must_stop = || first_error.get().is_some() || pacer.is_cancelled();
     let check = || if must_stop() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };

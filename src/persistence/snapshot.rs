@@ -11,8 +11,10 @@ use crate::base::number::DecimalText;
 use crate::base::{clock, directory, process, write_back};
 use crate::config::Config;
 use crate::rdb::convert::to_rdb_value;
-use crate::rdb::{ENVELOPE_MAGIC, REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
+use crate::rdb::{ENVELOPE_MAGIC, REPL_STREAM_DB, RdbWriteOptions, RdbWriter, SavedKey, chosen_peer};
 use crate::store::{DbIndex, EntryRef};
+use crate::types::features::FeatureSet;
+use crate::types::rdb::format::MAGIC_BYTES;
 
 /// Bytes between two writes to the disk, if `rdb-save-incremental-fsync` is on.
 const SYNC_STEP_BYTES: u64 = 4 << 20;
@@ -20,19 +22,19 @@ const SYNC_STEP_BYTES: u64 = 4 << 20;
 /// Name of the AUX field that marks a snapshot as written while the log was on. The log then also has its data.
 pub const DATA_IN_LOG: &[u8] = b"cairn-log";
 
-pub fn write_options(config: &Config, dialect: RdbDialect) -> RdbWriteOptions {
-    RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect, version: None }
+pub fn write_options(config: &Config, peer: FeatureSet) -> RdbWriteOptions {
+    RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, peer, version: None }
 }
 
-/// Returns the dialect for a snapshot that replaces the file `path`.
-pub fn dialect_for(path: &Path, config: &Config) -> RdbDialect {
+/// Returns the features of the reader of a snapshot that replaces the file `path`.
+pub fn peer_for(path: &Path, config: &Config) -> FeatureSet {
     let is_from_valkey = || {
-        let mut magic = *RdbDialect::Redis.magic();
+        let mut magic = [0; MAGIC_BYTES];
         File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
             && (magic.starts_with(b"VALKEY") || magic.starts_with(ENVELOPE_MAGIC))
     };
-    RdbDialect::chosen_by(config.rdb_dialect)
-        .unwrap_or_else(|| if is_from_valkey() { RdbDialect::Valkey } else { RdbDialect::Redis })
+    chosen_peer(config.rdb_dialect)
+        .unwrap_or_else(|| if is_from_valkey() { FeatureSet::VALKEY_FORMAT } else { FeatureSet::REDIS_FORMAT })
 }
 
 /// Writes keys in the RDB format to a file or a connection.
@@ -40,8 +42,8 @@ pub struct SnapshotWriter<W: Write> {
     writer: RdbWriter<W>,
     db: Option<DbIndex>,
     pub key_count: u64,
-    /// Returns a text for each key that must not be written.
-    pub leaves_out: fn(DbIndex, EntryRef<'_>) -> Option<String>,
+    /// Returns a text for each key that must not be written for this peer.
+    pub leaves_out: fn(FeatureSet, DbIndex, EntryRef<'_>) -> Option<String>,
     /// The texts of `leaves_out`.
     pub left_out: Vec<String>,
     /// Pause after each key, for tests. Set by `rdb-key-save-delay`.
@@ -65,7 +67,7 @@ impl<W: Write> SnapshotWriter<W> {
             writer,
             db: None,
             key_count: 0,
-            leaves_out: |_, _| None,
+            leaves_out: |_, _, _| None,
             left_out: Vec::new(),
             key_delay: delay,
         })
@@ -77,7 +79,7 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
-        if let Some(text) = (self.leaves_out)(db, entry) {
+        if let Some(text) = (self.leaves_out)(self.writer.peer(), db, entry) {
             self.left_out.push(text);
             return Ok(());
         }
@@ -154,7 +156,7 @@ impl SnapshotFile {
     pub fn create<'l>(
         path: &Path,
         config: &Config,
-        dialect: RdbDialect,
+        peer: FeatureSet,
         used_memory_bytes: u64,
         catalog: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotFile> {
@@ -163,7 +165,7 @@ impl SnapshotFile {
         // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
         let _ = file.try_lock();
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
-        let mut keys = SnapshotWriter::begin(file, config, write_options(config, dialect), used_memory_bytes, catalog)?;
+        let mut keys = SnapshotWriter::begin(file, config, write_options(config, peer), used_memory_bytes, catalog)?;
         if config.appendonly {
             keys.writer.write_aux(DATA_IN_LOG, b"1")?;
         }

@@ -6,8 +6,9 @@
 //! ```
 
 use super::payload::{FOOTER_BYTES, add_footer, verify};
+use crate::types::features::FeatureSet;
 use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::format::{RdbDialect, opcode};
+use crate::types::rdb::format::opcode;
 use crate::types::rdb::primitives::RdbEncoder;
 
 /// FUNCTION LOAD accepts code up to `proto-max-bulk-len`, which can have any value. The payload limits the length.
@@ -29,7 +30,7 @@ pub fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>, compress: bool) -> Vec<
         encoder.write_byte(opcode::FUNCTION).expect(INFALLIBLE);
         encoder.write_string(code).expect(INFALLIBLE);
     }
-    add_footer(encoder.out, RdbDialect::Redis)
+    add_footer(encoder.out, FeatureSet::REDIS_FORMAT)
 }
 
 /// Returns the code of each library.
@@ -82,7 +83,10 @@ mod tests {
         for cut in 0..payload.len() {
             assert_eq!(decode(&payload[..cut]), Err(LibrariesError::VersionOrChecksum), "{cut}");
         }
-        assert_eq!(decode(&add_footer(b"\x00\x01a".to_vec(), RdbDialect::Redis)), Err(LibrariesError::NoLibrary));
-        assert_eq!(decode(&add_footer(b"\xf5\x05a".to_vec(), RdbDialect::Redis)), Err(LibrariesError::Format));
+        assert_eq!(
+            decode(&add_footer(b"\x00\x01a".to_vec(), FeatureSet::REDIS_FORMAT)),
+            Err(LibrariesError::NoLibrary)
+        );
+        assert_eq!(decode(&add_footer(b"\xf5\x05a".to_vec(), FeatureSet::REDIS_FORMAT)), Err(LibrariesError::Format));
     }
 }

@@ -29,7 +29,7 @@ mod reader;
 mod writer;
 
 pub use crate::types::rdb::error::{RdbError, RdbFault};
-pub use crate::types::rdb::format::{CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbDialect, SavedKey};
+pub use crate::types::rdb::format::{CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, SavedKey, chosen_peer};
 pub use crate::types::rdb::value::RdbValue;
 pub use envelope::ENVELOPE_MAGIC;
 pub use reader::{RdbEvent, RdbReadOptions, RdbReader};

@@ -6,9 +6,10 @@
 
 use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::types::features::{Feature, FeatureSet};
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::RdbFault;
-use crate::types::rdb::format::{CHECKSUM_BYTES, RdbDialect};
+use crate::types::rdb::format::{CHECKSUM_BYTES, peer_of_version, version_for};
 pub(super) use crate::types::rdb::value::add_footer;
 use crate::types::rdb::value::{self, RdbValue, ValueBuffer};
 use crate::types::stream::ActiveTimes;
@@ -58,30 +59,30 @@ impl PayloadBuffer {
 
 /// Returns the payload of a value for Redis.
 pub fn encode(value: RdbValue<'_>, compress: bool) -> Vec<u8> {
-    encode_for(RdbDialect::Redis, value, compress)
+    encode_for(FeatureSet::REDIS_FORMAT, value, compress)
 }
 
-/// Returns the payload of a value for a server that reads `dialect`.
-pub fn encode_for(dialect: RdbDialect, value: RdbValue<'_>, compress: bool) -> Vec<u8> {
-    value::encode_payload(dialect, &value, compress)
+/// Returns the payload of a value for a server with the features `peer`.
+pub fn encode_for(peer: FeatureSet, value: RdbValue<'_>, compress: bool) -> Vec<u8> {
+    value::encode_payload(peer, &value, compress)
 }
 
 /// Returns the payload without version and checksum, or `None` if they are invalid.
-pub(super) fn verify(payload: &[u8], accepts_any_version: bool) -> Option<(&[u8], RdbDialect)> {
+pub(super) fn verify(payload: &[u8], accepts_any_version: bool) -> Option<(&[u8], FeatureSet)> {
     let (checked, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
     let (body, version) = checked.split_last_chunk::<VERSION_BYTES>()?;
     let (version, checksum) = (u16::from_le_bytes(*version), u64::from_le_bytes(*checksum));
-    let dialect = RdbDialect::of_version(version.into(), accepts_any_version)?;
-    let is_unchecked = checksum == 0 && dialect == RdbDialect::Redis && version >= VERSION_WITH_OPTIONAL_CHECKSUM;
-    (is_unchecked || crc64(0, checked) == checksum).then_some((body, dialect))
+    let peer = peer_of_version(version.into(), accepts_any_version)?;
+    let is_unchecked = checksum == 0 && !peer.has(Feature::ValkeyRdb) && version >= VERSION_WITH_OPTIONAL_CHECKSUM;
+    (is_unchecked || crc64(0, checked) == checksum).then_some((body, peer))
 }
 
 /// Returns true if Redis 7.0 and Valkey both know the version and the type of this valid payload. Valkey refuses the
 /// version 0.
 fn has_portable_format(payload: &[u8]) -> bool {
     let version = payload.len().checked_sub(FOOTER_BYTES).and_then(|at| payload[at..].first_chunk());
-    let is_known =
-        version.is_some_and(|version| (1..=RdbDialect::Redis.version()).contains(&u16::from_le_bytes(*version)));
+    let is_known = version
+        .is_some_and(|version| (1..=version_for(FeatureSet::REDIS_FORMAT)).contains(&u16::from_le_bytes(*version)));
     is_known && payload.first().is_some_and(|type_byte| !value::is_expiring_hash(*type_byte))
 }
 
@@ -98,8 +99,8 @@ pub fn decode<'a>(
     string_bytes_max: u64,
     buffer: &'a mut PayloadBuffer,
 ) -> Result<RdbValue<'a>, PayloadError> {
-    let (body, dialect) = verify(payload, buffer.accepts_any_version).ok_or(PayloadError::VersionOrChecksum)?;
-    (buffer.value.dialect, buffer.value.active_times) = (dialect, ActiveTimes::AfterValue);
+    let (body, peer) = verify(payload, buffer.accepts_any_version).ok_or(PayloadError::VersionOrChecksum)?;
+    (buffer.value.peer, buffer.value.active_times) = (peer, ActiveTimes::AfterValue);
     let mut source = ChecksumReader::from_bytes(body, string_bytes_max);
     let read = source.read_byte().and_then(|type_byte| value::read(&mut source, type_byte, b"", 0, &mut buffer.value));
     buffer.was_portable = has_portable_format(payload) && !source.has_unportable_part;

@@ -16,10 +16,12 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::types::features::Feature;
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::{RdbError, RdbFault};
 use crate::types::rdb::format::{
-    CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VALKEY_VERSION_MIN, VERSION_WITH_CHECKSUM, opcode,
+    CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, SavedKey, VALKEY_VERSION_MIN, VERSION_WITH_CHECKSUM, opcode,
+    peer_of_version,
 };
 use crate::types::rdb::module_data;
 use crate::types::rdb::value::{self, ValueBuffer};
@@ -163,12 +165,12 @@ impl<R: Read> RdbReader<R> {
             }
             _ => return Err(RdbError { offset, fault: RdbFault::NotRdb }),
         };
-        let Some(dialect) = RdbDialect::of_version(version, options.accepts_any_version).filter(|_| version > 0) else {
+        let Some(peer) = peer_of_version(version, options.accepts_any_version).filter(|_| version > 0) else {
             return Err(RdbError { offset, fault: RdbFault::Version(version) });
         };
         let (name, aux) = (Vec::new(), Vec::new());
         let mut value = ValueBuffer::with_limits(options.limits);
-        value.dialect = dialect;
+        value.peer = peer;
         Ok(RdbReader {
             source,
             options,
@@ -226,7 +228,7 @@ impl<R: Read> RdbReader<R> {
                 return Ok(RdbEvent::CatalogItem(&self.aux));
             }
             let offset = self.source.offset();
-            let (may_have_commands, is_redis) = (self.may_have_commands(), !self.value.dialect.is_valkey());
+            let (may_have_commands, is_redis) = (self.may_have_commands(), !self.value.peer.has(Feature::ValkeyRdb));
             let source = &mut self.source;
             match source.read_byte()? {
                 opcode::AUX => {
@@ -313,7 +315,7 @@ impl<R: Read> RdbReader<R> {
         };
         if let Err(error) = self.source.read_string(&mut self.name) {
             // An unknown byte may be no type at all, so that any bytes can follow.
-            let is_known = value::type_name(type_byte, self.value.dialect).is_some();
+            let is_known = value::type_name(type_byte, self.value.peer).is_some();
             let unknown = RdbError { offset, fault: RdbFault::UnknownType { type_byte, key: Vec::new() } };
             return Err(if is_known { error } else { unknown });
         }

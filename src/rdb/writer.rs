@@ -13,7 +13,8 @@ use crate::base::number::DecimalText;
 use crate::base::version::REDIS_VERSION;
 use crate::store::DbIndex;
 use crate::store::value_reader::Item;
-use crate::types::rdb::format::{RdbDialect, SavedKey, opcode};
+use crate::types::features::{Feature, FeatureSet};
+use crate::types::rdb::format::{SavedKey, magic_for, opcode};
 use crate::types::rdb::primitives::RdbEncoder;
 use crate::types::rdb::value;
 use crate::types::{LargeKey, stream};
@@ -24,14 +25,15 @@ pub struct RdbWriteOptions {
     pub compression: bool,
     /// The directive `rdbchecksum`.
     pub checksum: bool,
-    pub dialect: RdbDialect,
-    /// Replaces the version of the dialect of Redis. The content of the file stays the same.
+    /// The features of the server that reads the file.
+    pub peer: FeatureSet,
+    /// Replaces the version in the format of Redis. The content of the file stays the same.
     pub version: Option<u16>,
 }
 
 impl Default for RdbWriteOptions {
     fn default() -> Self {
-        RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis, version: None }
+        RdbWriteOptions { compression: true, checksum: true, peer: FeatureSet::REDIS_FORMAT, version: None }
     }
 }
 
@@ -42,12 +44,16 @@ pub struct RdbWriter<W> {
 impl<W: Write> RdbWriter<W> {
     pub fn new(to: W, options: RdbWriteOptions) -> io::Result<RdbWriter<W>> {
         let mut encoder = RdbEncoder::new(ChecksumWriter::new(to, options.checksum), options.compression);
-        encoder.dialect = options.dialect;
-        match (options.dialect, options.version) {
-            (RdbDialect::Redis | RdbDialect::OlderRedis, Some(version)) => write!(encoder.out, "REDIS{version:04}")?,
-            (dialect, _) => encoder.out.write_all(dialect.magic())?,
+        encoder.peer = options.peer;
+        match options.version.filter(|_| !options.peer.has(Feature::ValkeyRdb)) {
+            Some(version) => write!(encoder.out, "REDIS{version:04}")?,
+            None => encoder.out.write_all(magic_for(options.peer))?,
         }
         Ok(RdbWriter { encoder })
+    }
+
+    pub fn peer(&self) -> FeatureSet {
+        self.encoder.peer
     }
 
     /// Writes the AUX fields that Redis writes at the start of each file.
@@ -165,7 +171,7 @@ impl RdbWriteOptions {
 
     fn encode(self, out: &mut Vec<u8>, write: impl FnOnce(&mut RdbEncoder<&mut Vec<u8>>) -> io::Result<()>) {
         let mut encoder = RdbEncoder::new(out, self.compression);
-        encoder.dialect = self.dialect;
+        encoder.peer = self.peer;
         write(&mut encoder).expect("writing to memory does not fail");
     }
 }
@@ -201,7 +207,7 @@ fn write_key<W: Write>(encoder: &mut RdbEncoder<W>, saved: &SavedKey<'_>) -> io:
     if let Some(frequency) = saved.frequency {
         encoder.out.write_all(&[opcode::FREQUENCY, frequency])?;
     }
-    encoder.write_byte(saved.value.type_byte(encoder.dialect))?;
+    encoder.write_byte(saved.value.type_byte(encoder.peer))?;
     encoder.write_string(saved.key)?;
     value::write(encoder, &saved.value)
 }

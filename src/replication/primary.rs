@@ -13,6 +13,7 @@ use super::psync::{Exactness, PsyncReply, SyncCommand};
 use super::replica_options::ReplicaOptions;
 use super::replica_progress::ReplicaState;
 use crate::config::Config;
+use crate::types::features::Feature;
 
 /// Largest part of a full sync that is sent at once.
 pub const CHUNK_BYTES: u64 = 64 << 10;
@@ -37,7 +38,7 @@ impl SyncMethod {
     pub fn select(options: &ReplicaOptions, config: &Config, can_write_file: impl FnOnce() -> bool) -> SyncMethod {
         if options.copy_slots.is_some() {
             SyncMethod::SlotCopy
-        } else if !options.supports_eof {
+        } else if !options.has(Feature::Delimiter) {
             SyncMethod::RdbFileWithLength
         } else if config.repl_diskless_sync && options.accepts_slot_copy() {
             SyncMethod::SlotCopy
@@ -349,11 +350,12 @@ mod tests {
 
     #[test]
     fn a_replica_gets_the_best_method_that_it_can_read() {
-        let cairn = &ReplicaOptions { supports_eof: true, supports_slot_copy: true, ..ReplicaOptions::default() };
-        let redis = &ReplicaOptions { supports_slot_copy: false, ..cairn.clone() };
-        let rdb_only = &ReplicaOptions { rdb_only: true, ..cairn.clone() };
-        let rewinding = &ReplicaOptions { copy_slots: Some(Box::default()), ..rdb_only.clone() };
-        let without_eof = &ReplicaOptions { supports_eof: false, ..cairn.clone() };
+        let cairn = &ReplicaOptions::of("capa eof capa cairn-slot-copy");
+        let redis = &ReplicaOptions::of("capa eof");
+        let rdb_only = &ReplicaOptions::of("capa eof capa cairn-slot-copy rdb-only 1");
+        let rewinding = &mut rdb_only.clone();
+        rewinding.copy_slots = Some(Box::default());
+        let without_eof = &ReplicaOptions::of("capa cairn-slot-copy");
         for (options, repl_diskless_sync, can_write_file, expected, delay_ms) in [
             (cairn, true, false, SyncMethod::SlotCopy, 0),
             (cairn, false, true, SyncMethod::RdbFileWithLength, 0),

@@ -16,7 +16,7 @@
 //! For a rewind, PSYNC has the branch point instead of the end of the stream. The second connection of a rewind adds
 //! `REPLCONF copy-slots bitmap`, and gets a slot copy as its full sync.
 //!
-//! The replies also show the [`Dialect`] of JSON writes. Cairn names it in its reply to `capa`. Any other server that
+//! The replies also show the author of the stream. Cairn names it in its reply to `capa`. Any other server that
 //! accepts `version` is Valkey. Otherwise, a server that accepts `rdb-channel` is Redis 8, and a server that refuses it
 //! is an older Redis. `rdb-channel 0` changes nothing on the primary.
 //!
@@ -25,23 +25,19 @@
 
 use std::collections::VecDeque;
 
-use cairn_json::Dialect;
-
 use super::history::{History, StreamPoint};
 use super::link_error::{LinkError, ReplyFault};
 use super::primary_start::ReplicaHistory;
 use super::psync::{Exactness, PsyncReply};
-use super::replica_options::{
-    JSON_CAPABILITY, SEARCH_CAPABILITY, SERIES_CAPABILITY, SKETCH_CAPABILITY, VECTOR_SET_CAPABILITY,
-    WRITE_DEFAULTS_OPTION,
-};
+use super::replica_options::WRITE_DEFAULTS_OPTION;
 use super::rewind::{Branch, RewindPlan};
-use super::slot_copy;
 use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
 use crate::config::byte_string::ByteString;
 use crate::config::write_defaults;
 use crate::resp::write_command;
+use crate::types::features::FeatureSet;
+use crate::types::peer::Product;
 
 const LINE_END_BYTES: usize = 2;
 const NULL_LINE: &[u8] = b"$-1";
@@ -154,9 +150,9 @@ pub struct Handshake {
     rewind_plan: Option<Box<RewindPlan>>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
-    /// True if the primary is Cairn. Only Cairn names a dialect in its reply.
-    is_primary_cairn: bool,
-    json_dialect: Option<Dialect>,
+    primary: Product,
+    /// The author that a Cairn primary has named. Any other primary counts as the author itself.
+    named_author: Option<Product>,
     write_defaults: Result<Vec<Vec<u8>>, String>,
 }
 
@@ -180,8 +176,8 @@ impl Handshake {
                 primary_history: None,
                 rewind_plan: None,
                 is_primary_identified,
-                is_primary_cairn: false,
-                json_dialect: None,
+                primary: Product::Unknown,
+                named_author: None,
                 write_defaults: Ok(Vec::new()),
             },
             ping,
@@ -194,9 +190,9 @@ impl Handshake {
         self.is_primary_identified
     }
 
-    /// Returns the dialect of the JSON writes in the stream.
-    pub fn json_dialect(&self) -> Dialect {
-        self.json_dialect.unwrap_or(Dialect::Unknown)
+    /// Returns the product that has run the writes of the stream first.
+    pub fn author(&self) -> Product {
+        self.named_author.unwrap_or(self.primary)
     }
 
     /// Returns the write defaults for the stream, as pairs of name and value. The list is empty if none were sent.
@@ -215,7 +211,7 @@ impl Handshake {
             HandshakeAction::Rewind { plan, .. } => Some(&plan.branch.primary_history.end.id),
             HandshakeAction::Send(_) => return false,
         };
-        !self.is_primary_cairn && id.is_none_or(|id| self.info.history.end_of(id).is_some())
+        self.primary != Product::Cairn && id.is_none_or(|id| self.info.history.end_of(id).is_some())
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
@@ -255,10 +251,10 @@ impl Handshake {
             HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::CopySlots => {}
             HandshakeStep::Capabilities => {
                 let name = line.strip_prefix(b"+OK ");
-                self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
-                self.is_primary_cairn = self.json_dialect.is_some();
+                self.named_author = Product::ALL.into_iter().find(|author| name == Some(author.name().as_bytes()));
+                self.primary = self.named_author.map_or(Product::Unknown, |_| Product::Cairn);
                 // After a promotion, the stream of a Cairn still has the writes of its old primary.
-                if matches!(self.json_dialect, Some(Dialect::Cairn | Dialect::Redis8)) {
+                if matches!(self.named_author, Some(Product::Cairn | Product::Redis8)) {
                     return Ok(self.ask_for_write_defaults(&["REPLCONF", WRITE_DEFAULTS_OPTION, "?"]));
                 }
             }
@@ -268,10 +264,11 @@ impl Handshake {
                 self.pending_steps.push_back(HandshakeStep::RdbChannel);
                 return Ok(HandshakeAction::Send(command));
             }
-            HandshakeStep::Version => _ = self.json_dialect.get_or_insert(Dialect::Valkey),
-            HandshakeStep::RdbChannel if is_error => self.json_dialect = Some(Dialect::Redis7),
+            HandshakeStep::Version if self.primary == Product::Cairn => {}
+            HandshakeStep::Version => self.primary = Product::Valkey,
+            HandshakeStep::RdbChannel if is_error => self.primary = Product::Redis7,
             HandshakeStep::RdbChannel => {
-                self.json_dialect = Some(Dialect::Redis8);
+                self.primary = Product::Redis8;
                 let names = write_defaults::directives().map(|directive| directive.name);
                 return Ok(self.ask_for_write_defaults(&["CONFIG", "GET"].into_iter().chain(names).collect::<Vec<_>>()));
             }
@@ -399,28 +396,8 @@ impl Handshake {
         if let Some(address) = address {
             add(HandshakeStep::Replconf, &["REPLCONF", "ip-address", address]);
         }
-        add(
-            HandshakeStep::Capabilities,
-            &[
-                "REPLCONF",
-                "capa",
-                "eof",
-                "capa",
-                "psync2",
-                "capa",
-                slot_copy::CAPABILITY,
-                "capa",
-                JSON_CAPABILITY,
-                "capa",
-                SEARCH_CAPABILITY,
-                "capa",
-                VECTOR_SET_CAPABILITY,
-                "capa",
-                SKETCH_CAPABILITY,
-                "capa",
-                SERIES_CAPABILITY,
-            ],
-        );
+        let words = FeatureSet::OWN.iter().filter_map(|feature| feature.row().word).flat_map(|word| ["capa", word]);
+        add(HandshakeStep::Capabilities, &["REPLCONF"].into_iter().chain(words).collect::<Vec<_>>());
         add(HandshakeStep::Version, &["REPLCONF", "version", VALKEY_VERSION]);
         if let Some(node_id) = node_id {
             add(HandshakeStep::Replconf, &["REPLCONF", "set-cluster-node-id", node_id]);
@@ -496,7 +473,7 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
-        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches capa cairn-time-series REPLCONF version 9.0.0";
+        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches capa cairn-time-series capa eof capa psync2 capa cairn-slot-copy REPLCONF version 9.0.0";
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(
@@ -522,19 +499,19 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_show_the_dialect_of_json_writes() {
+    fn the_replies_show_the_author_of_the_stream() {
         for (replies, expected) in [
-            (&["+OK cairn", "+OK"][..], Dialect::Cairn),
-            (&["+OK redis7", "+OK"], Dialect::Redis7),
-            (&["+OK", "+OK"], Dialect::Valkey),
-            (&["+OK", "-ERR what", "+OK", "*0"], Dialect::Redis8),
-            (&["+OK", "-ERR what", "-ERR what"], Dialect::Redis7),
+            (&["+OK cairn", "+OK"][..], Product::Cairn),
+            (&["+OK redis7", "+OK"], Product::Redis7),
+            (&["+OK", "+OK"], Product::Valkey),
+            (&["+OK", "-ERR what", "+OK", "*0"], Product::Redis8),
+            (&["+OK", "-ERR what", "-ERR what"], Product::Redis7),
         ] {
             let (mut handshake, _) = Handshake::start(replica_info());
             for line in [&["+PONG", "+OK"], replies, &["+CONTINUE"]].concat() {
                 handshake.handle_line(line.as_bytes()).unwrap();
             }
-            assert_eq!(handshake.json_dialect(), expected, "{replies:?}");
+            assert_eq!(handshake.author(), expected, "{replies:?}");
         }
     }
 

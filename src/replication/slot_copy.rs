@@ -18,8 +18,6 @@ use crate::base::slot_set::SlotSet;
 use crate::log::record::{self, Record, RecordFault, RecordReadResult};
 use crate::store::DbIndex;
 
-/// The word of REPLCONF capa with which a replica announces that it reads slot copies.
-pub const CAPABILITY: &str = "cairn-slot-copy";
 /// The first bytes of a slot copy.
 pub const MAGIC: [u8; 8] = *b"CAIRNCPY";
 const HEADER_BYTES: usize = 16;

@@ -16,12 +16,11 @@ use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::log_snapshot::{SnapshotSlotError, replay_slot};
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
 use crate::persistence::snapshot::SnapshotFile;
-use crate::rdb::RdbDialect;
 use crate::scripting::LuaEngine;
 use crate::store::{DbIndex, EntryRef, ValueType};
 use crate::tool::local_path::local_path;
 use crate::tool::plural::counted;
-use crate::types::features::Feature;
+use crate::types::features::{Feature, FeatureSet, InRedis};
 
 /// Write an RDB file (dump.rdb) that Redis or Valkey can load
 ///
@@ -59,6 +58,19 @@ enum Peer {
     RedisStack,
     /// Like valkey, with the module valkey-json
     ValkeyJson,
+}
+
+impl Peer {
+    fn features(self) -> FeatureSet {
+        let valkey = FeatureSet::matching(|feature| feature.row().valkey.is_some());
+        match self {
+            Peer::Redis7 => FeatureSet::default(),
+            Peer::Redis8 => FeatureSet::matching(|feature| !matches!(feature.row().redis, InRedis::Never)),
+            Peer::Valkey => valkey,
+            Peer::RedisStack => FeatureSet::from_iter([Feature::Json, Feature::Search, Feature::Sketches]),
+            Peer::ValkeyJson => valkey.with(Feature::Json, true),
+        }
+    }
 }
 
 pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
@@ -101,41 +113,9 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
             _ => libraries.push(code.as_slice()),
         }
     }
-    let dialect = match arguments.peer {
-        Some(Peer::Valkey | Peer::ValkeyJson) => RdbDialect::Valkey,
-        Some(Peer::Redis7 | Peer::RedisStack) => RdbDialect::OlderRedis,
-        Some(Peer::Redis8) | None => RdbDialect::Redis,
-    };
-    let mut file = SnapshotFile::create(rdb, &lenient_config(), dialect, 0, libraries.into_iter()).map_err(failed)?;
-    match arguments.peer {
-        Some(Peer::Redis7) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[]),
-        Some(Peer::Valkey) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry]),
-        Some(Peer::RedisStack) => {
-            file.writer().leaves_out =
-                |db, entry| why_unfit(db, entry, &[Feature::Json, Feature::Search, Feature::Sketches])
-        }
-        Some(Peer::ValkeyJson) => {
-            file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Json])
-        }
-        Some(Peer::Redis8) => {
-            file.writer().leaves_out = |db, entry| {
-                why_unfit(
-                    db,
-                    entry,
-                    &[
-                        Feature::FieldExpiry,
-                        Feature::Redis8Data,
-                        Feature::Json,
-                        Feature::Search,
-                        Feature::VectorSets,
-                        Feature::Sketches,
-                        Feature::TimeSeries,
-                    ],
-                )
-            }
-        }
-        None => {}
-    }
+    let peer = arguments.peer.map_or(FeatureSet::REDIS_FORMAT, Peer::features);
+    let mut file = SnapshotFile::create(rdb, &lenient_config(), peer, 0, libraries.into_iter()).map_err(failed)?;
+    file.writer().leaves_out = why_unfit;
     let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
         Ok(missing_slots) => missing_slots,
         Err(error) => {
@@ -171,8 +151,8 @@ fn nothing_written(reason: &str, effect_of_partial: &str) -> ToolError {
 }
 
 /// Returns the reason why a server with these features cannot hold a key, or `None` if it can.
-fn why_unfit(db: DbIndex, entry: EntryRef<'_>, features: &[Feature]) -> Option<String> {
-    let (feature, key) = (Feature::of_entry(entry).filter(|feature| !features.contains(feature))?, quote(entry.key()));
+fn why_unfit(peer: FeatureSet, db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
+    let (feature, key) = (Feature::of_entry(entry).filter(|feature| !peer.has(*feature))?, quote(entry.key()));
     Some(match entry.value_type() {
         ValueType::Hash => format!("the hash {key} in database {db} has fields that expire"),
         ValueType::Stream => format!("the stream {key} in database {db} has idempotent producers or released entries"),
@@ -181,7 +161,7 @@ fn why_unfit(db: DbIndex, entry: EntryRef<'_>, features: &[Feature]) -> Option<S
         ValueType::Json => format!(
             "the key {key} in database {db} is a JSON document, which needs --for redis8, redis-stack or valkey-json"
         ),
-        _ => format!("the key {key} in database {db} needs {}", feature.servers()),
+        _ => format!("the key {key} in database {db} needs {}", feature.row().servers),
     })
 }
 

@@ -9,11 +9,10 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::{RdbError, RdbFault};
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::RdbValue;
 use super::rdb::value::ValueBuffer;
@@ -97,7 +96,7 @@ impl ValueKind for ArrayKind {
         read(source, &mut buffer.bytes)
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         ELEMENTS
     }
 

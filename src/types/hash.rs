@@ -21,11 +21,10 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::hash_templates::{ID_AND_STRINGS, ID_IN_LISTPACK, NAMES_AND_LISTPACK, NAMES_AND_STRINGS};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count, packed_error};
@@ -132,15 +131,15 @@ impl ValueKind for HashKind {
                 source.has_unportable_part = true;
                 buffer.hash_templates.read_hash(source, type_byte, bytes, limits).map(RdbValue::Decoded)
             }
-            _ => read(source, type_byte, buffer.dialect, bytes, limits),
+            _ => read(source, type_byte, buffer.peer, bytes, limits),
         }
     }
 
-    fn rdb_type(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
-        match (earliest_field_expiry_ms(entry), is_encoded_by_field(entry, Form::Rdb(dialect))) {
+    fn rdb_type(entry: EntryRef<'_>, peer: FeatureSet) -> u8 {
+        match (earliest_field_expiry_ms(entry), is_encoded_by_field(entry, Form::Rdb(peer))) {
             (None, false) => LISTPACK,
             (None, true) => PAIRS,
-            (Some(_), _) if dialect.is_valkey() => EXPIRING_VALKEY,
+            (Some(_), _) if peer.has(Feature::ValkeyRdb) => EXPIRING_VALKEY,
             (Some(_), false) => EXPIRING_LISTPACK,
             (Some(_), true) => EXPIRING,
         }
@@ -167,7 +166,7 @@ impl ValueKind for HashKind {
         match part {
             Part::Whole(entry) => write_packed(encoder, entry),
             Part::Start(head, _) => {
-                if let Some(earliest_ms) = head.earliest_expiry_ms.filter(|_| !encoder.dialect.is_valkey()) {
+                if let Some(earliest_ms) = head.earliest_expiry_ms.filter(|_| !encoder.peer.has(Feature::ValkeyRdb)) {
                     encoder.out.write_all(&earliest_ms.to_le_bytes())?;
                 }
                 encoder.write_length(head.fields as u64)
@@ -196,14 +195,14 @@ impl ValueKind for HashKind {
 fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
-    dialect: RdbDialect,
+    peer: FeatureSet,
     bytes: &mut Vec<u8>,
     limits: PackedLimits,
 ) -> Result<RdbValue<'a>, RdbError> {
     let no_expiry = |_: &mut ChecksumReader<R>| Ok(Some(0));
     let fields = match type_byte {
         PAIRS => read_fields(source, bytes, limits, no_expiry, no_expiry)?,
-        EXPIRING_VALKEY if dialect.is_valkey() => {
+        EXPIRING_VALKEY if peer.has(Feature::ValkeyRdb) => {
             let to_expiry_ms = |time| if time == -1 { Some(0) } else { u64::try_from(time).ok() };
             let read_expiry = |source: &mut ChecksumReader<R>| {
                 source.read_array().map(|bytes| to_expiry_ms(i64::from_le_bytes(bytes)))
@@ -324,8 +323,8 @@ fn is_encoded_by_field(entry: EntryRef<'_>, form: Form) -> bool {
     entry.is_large()
         || match form {
             Form::Commands => expires(),
-            Form::Rdb(dialect) => {
-                Listpack::new(entry.value()).has_disputed_length() || dialect.is_valkey() && expires()
+            Form::Rdb(peer) => {
+                Listpack::new(entry.value()).has_disputed_length() || peer.has(Feature::ValkeyRdb) && expires()
             }
         }
 }
@@ -347,12 +346,12 @@ fn write_field<W: Write>(
     FieldRef { name, value, expiry_ms }: FieldRef<'_>,
     earliest_ms: Option<u64>,
 ) -> io::Result<()> {
-    if let Some(earliest_ms) = earliest_ms.filter(|_| !encoder.dialect.is_valkey()) {
+    if let Some(earliest_ms) = earliest_ms.filter(|_| !encoder.peer.has(Feature::ValkeyRdb)) {
         encoder.write_length(expiry_ms.map_or(0, |expiry_ms| expiry_ms - earliest_ms + 1))?;
     }
     encoder.write_string(name)?;
     encoder.write_string(value)?;
-    if earliest_ms.is_some() && encoder.dialect.is_valkey() {
+    if earliest_ms.is_some() && encoder.peer.has(Feature::ValkeyRdb) {
         encoder.out.write_all(&expiry_ms.map_or(-1, |expiry_ms| expiry_ms as i64).to_le_bytes())?;
     }
     Ok(())

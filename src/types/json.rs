@@ -13,13 +13,12 @@ mod document;
 
 use std::io::{self, Read, Write};
 
-use cairn_json::{Dialect, Large, Limits, Parsed, Parts, Value, text, text_of_cbor};
+use cairn_json::{Large, Limits, Parsed, Parts, Value, text, text_of_cbor};
 
 pub use self::document::{EntryDocument, new_document, root_of};
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
@@ -39,18 +38,6 @@ const SINGLE_COMMAND_BYTES_MAX: usize = 128 << 10;
 
 const fn type_id(version: u8) -> u64 {
     module_data::id(b"ReJSON-RL", version)
-}
-
-/// Returns the dialect of the commands after the snapshot of an append-only file, from an auxiliary field with the
-/// version of its server. Returns `None` for other fields. An older version gives `Unknown`, because a server of any
-/// dialect can have loaded that snapshot and appended its own commands.
-pub fn dialect_of_version(name: &[u8], version: &[u8]) -> Option<Dialect> {
-    match (name, version) {
-        (b"valkey-ver", [b'1'..=b'8', b'.', ..]) | (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Unknown),
-        (b"valkey-ver", _) => Some(Dialect::Valkey),
-        (b"redis-ver", _) => Some(Dialect::Redis8),
-        _ => None,
-    }
 }
 
 pub(super) struct JsonKind;
@@ -110,7 +97,7 @@ impl ValueKind for JsonKind {
         Ok(RdbValue::Decoded(new_document(parsed.value())))
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         module_data::VALUE
     }
 

@@ -6,10 +6,9 @@
 use std::any::Any;
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
 use super::rebuild::Rebuild;
@@ -54,7 +53,7 @@ pub(super) use with_kind;
 /// The output format of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    Rdb(RdbDialect),
+    Rdb(FeatureSet),
     /// Commands that rebuild the value.
     Commands,
 }
@@ -133,7 +132,7 @@ pub(super) trait ValueKind {
     ) -> Result<RdbValue<'a>, RdbError>;
 
     /// Returns the type byte for writing the value.
-    fn rdb_type(entry: EntryRef<'_>, dialect: RdbDialect) -> u8;
+    fn rdb_type(entry: EntryRef<'_>, peer: FeatureSet) -> u8;
 
     /// Passes all parts of the value to `visit`, in their order.
     fn for_each_part(entry: EntryRef<'_>, form: Form, visit: impl FnMut(Part<'_, Self::Head>));

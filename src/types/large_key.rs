@@ -34,7 +34,7 @@ impl LargeKey {
             let value_type = entry.value_type();
             let (head, items, rdb_type) = with_kind!(value_type, Kind => {
                 let (head, items) = Kind::begin_reading(entry, form);
-                let rdb_type = if let Form::Rdb(dialect) = form { Some(Kind::rdb_type(entry, dialect)) } else { None };
+                let rdb_type = if let Form::Rdb(peer) = form { Some(Kind::rdb_type(entry, peer)) } else { None };
                 (Box::new(head) as Box<dyn Any + Send + Sync>, items, rdb_type)
             });
             (LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), rdb_type, value_type, head }, items)

@@ -10,11 +10,10 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::{RdbError, RdbFault};
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, is_empty_packed};
@@ -79,7 +78,7 @@ impl ValueKind for ListKind {
         read(source, type_byte, &mut buffer.bytes, &buffer.limits)
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         NODES
     }
 

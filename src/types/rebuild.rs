@@ -4,11 +4,11 @@
 use smallvec::SmallVec;
 
 use super::kind::with_kind;
-use super::rdb::format::RdbDialect;
 use super::rdb::value::{RdbValue, encode_payload};
 use super::{Form, Part, ValueKind};
 use crate::base::number::DecimalText;
 use crate::store::EntryRef;
+use crate::types::features::FeatureSet;
 
 /// A large collection is split into commands of about this size.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -78,7 +78,7 @@ impl<'a> Rebuild<'a> {
     /// Emits a RESTORE with the value and the expiry of `entry`.
     pub fn restore(&mut self, entry: EntryRef<'_>) {
         let expiry = DecimalText::new(entry.expiry_ms().unwrap_or(0) as i64);
-        let payload = encode_payload(RdbDialect::Redis, &RdbValue::Stored(entry), true);
+        let payload = encode_payload(FeatureSet::REDIS_FORMAT, &RdbValue::Stored(entry), true);
         self.emit(&[b"RESTORE", self.key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
     }
 

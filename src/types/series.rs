@@ -4,10 +4,9 @@ use std::io::{self, Read, Write};
 
 use cairn_series::{Error, Field, RDB_NAME, RDB_VERSION, RDB_VERSION_MIN, RdbWriter, Series, Source};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::module_data;
 use super::rdb::module_fields::FieldReader;
 use super::rdb::primitives::RdbEncoder;
@@ -98,7 +97,7 @@ impl ValueKind for SeriesKind {
         Ok(RdbValue::Decoded(series_value(fields.finish(series, "an invalid time series")?)))
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         module_data::VALUE
     }
 

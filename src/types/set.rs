@@ -4,11 +4,10 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::{RdbError, RdbFault};
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count};
@@ -67,7 +66,7 @@ impl ValueKind for SetKind {
         read(source, type_byte, &buffer.limits, &mut buffer.bytes)
     }
 
-    fn rdb_type(entry: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(entry: EntryRef<'_>, _: FeatureSet) -> u8 {
         match SetRef::new(entry) {
             SetRef::Integers(_) => INTSET,
             SetRef::Packed(_) | SetRef::Large(_) => MEMBERS,

@@ -6,10 +6,9 @@ use std::marker::PhantomData;
 
 use cairn_sketch::{Bloom, Cells, Chunks, CountMin, Cuckoo, Error, Field, Reader, Sketch, Source, TDigest, TopK};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::{RdbError, RdbFault};
-use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
 use super::rdb::module_fields::FieldReader;
 use super::rdb::primitives::RdbEncoder;
@@ -95,7 +94,7 @@ impl<S: TypedSketch> ValueKind for SketchKind<S> {
         Ok(RdbValue::Decoded(sketch_value(stored.fields.finish(sketch.ok(), what)?)))
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         module_data::VALUE
     }
 

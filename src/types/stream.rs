@@ -10,10 +10,9 @@ pub(crate) use self::rdb::{ACTIVE_TIMES, ActiveTimes};
 use self::rdb::{LISTPACKS, LISTPACKS_2, LISTPACKS_3, LISTPACKS_4, LISTPACKS_5};
 pub use self::rebuild::emit_consumer_times;
 use self::rebuild::{emit_group_parts, emit_stream_counters, emit_stream_entry};
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::format::opcode;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::RdbValue;
@@ -56,7 +55,7 @@ fn type_byte(stream: &Stream, form: Form) -> u8 {
     match form {
         _ if stream.needs_redis_8() => LISTPACKS_5,
         // Redis 7.0 refuses this type. With its own type, it would load the stream and crash later.
-        Form::Rdb(dialect) if !dialect.is_older() && stream.entries.has_disputed_length() => LISTPACKS_3,
+        Form::Rdb(peer) if peer.has(Feature::ShortLengths) && stream.entries.has_disputed_length() => LISTPACKS_3,
         Form::Rdb(_) | Form::Commands => LISTPACKS_2,
     }
 }
@@ -107,8 +106,8 @@ impl ValueKind for StreamKind {
         rdb::read(source, type_byte, std::mem::take(&mut buffer.active_times))
     }
 
-    fn rdb_type(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
-        type_byte(entry.downcast_large(), Form::Rdb(dialect))
+    fn rdb_type(entry: EntryRef<'_>, peer: FeatureSet) -> u8 {
+        type_byte(entry.downcast_large(), Form::Rdb(peer))
     }
 
     fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, StreamHead>)) {

@@ -2,10 +2,9 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::RdbValue;
 use super::rdb::value::ValueBuffer;
@@ -69,7 +68,7 @@ impl ValueKind for StringKind {
         read(source, &mut buffer.bytes)
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         STRING
     }
 

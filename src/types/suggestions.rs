@@ -12,11 +12,10 @@ use std::io::{self, Read, Write};
 
 use cairn_search::{Suggestion, Suggestions};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
@@ -109,7 +108,7 @@ impl ValueKind for SuggestionsKind {
         Ok(RdbValue::Decoded(CollectionValue::Large(Box::new(StoredSuggestions(all)))))
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         module_data::VALUE
     }
 

@@ -10,11 +10,10 @@ use std::ops::{Bound, Range};
 use cairn_vector::{Changes, CodeParts, Content};
 
 use self::rdb::Head;
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::module_data::{self, tag};
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::{RdbValue, ValueBuffer};
@@ -102,7 +101,7 @@ impl ValueKind for VectorSetKind {
         Ok(RdbValue::Decoded(StoredVectorSet::value(rdb::read(source)?)))
     }
 
-    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(_: EntryRef<'_>, _: FeatureSet) -> u8 {
         module_data::VALUE
     }
 

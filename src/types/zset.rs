@@ -10,11 +10,10 @@
 
 use std::io::{self, Read, Write};
 
-use super::features::Feature;
+use super::features::{Feature, FeatureSet};
 use super::kind::visit_parts;
 use super::rdb::checksum_reader::ChecksumReader;
 use super::rdb::error::RdbError;
-use super::rdb::format::RdbDialect;
 use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count, packed_error};
@@ -85,7 +84,7 @@ impl ValueKind for ZsetKind {
         read(source, type_byte, &mut buffer.bytes, buffer.limits.zset)
     }
 
-    fn rdb_type(entry: EntryRef<'_>, _: RdbDialect) -> u8 {
+    fn rdb_type(entry: EntryRef<'_>, _: FeatureSet) -> u8 {
         if is_written_as_listpack(entry) { LISTPACK } else { PAIRS }
     }
 
@@ -280,7 +279,7 @@ mod tests {
             }
             let mut encoder = RdbEncoder::new(Vec::new(), true);
             value::write(&mut encoder, &RdbValue::Stored(entry.view())).unwrap();
-            let read = decoded(ZsetKind::rdb_type(entry.view(), RdbDialect::Redis), &encoder.out).unwrap();
+            let read = decoded(ZsetKind::rdb_type(entry.view(), FeatureSet::REDIS_FORMAT), &encoder.out).unwrap();
             assert_eq!((items(&read), read.view().encoding_name()), (items(&entry), entry.view().encoding_name()));
         }
     }

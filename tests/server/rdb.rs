@@ -6,9 +6,10 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use cairn::rdb::aof::{AofEvent, AofFiles};
-use cairn::rdb::{RdbDialect, RdbEvent, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey};
+use cairn::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey};
 
 use crate::support::{Client, Random, Reply, Server, check, escape, temporary_directory, wait_until};
+use cairn::types::features::FeatureSet;
 
 const FUTURE_MS: u64 = 4_000_000_000_000;
 /// Databases of the samples. The first one has the values under simple keys, the others have them as keys.
@@ -153,9 +154,9 @@ fn yes_no(yes: bool) -> &'static str {
 }
 
 const OPTIONS: [RdbWriteOptions; 3] = [
-    RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis, version: None },
-    RdbWriteOptions { compression: false, checksum: true, dialect: RdbDialect::Redis, version: None },
-    RdbWriteOptions { compression: true, checksum: false, dialect: RdbDialect::Redis, version: None },
+    RdbWriteOptions { compression: true, checksum: true, peer: FeatureSet::REDIS_FORMAT, version: None },
+    RdbWriteOptions { compression: false, checksum: true, peer: FeatureSet::REDIS_FORMAT, version: None },
+    RdbWriteOptions { compression: true, checksum: false, peer: FeatureSet::REDIS_FORMAT, version: None },
 ];
 
 #[test]

@@ -29,18 +29,6 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    pub const ALL: [Dialect; 5] = [Dialect::Cairn, Dialect::Redis8, Dialect::Redis7, Dialect::Valkey, Dialect::Unknown];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Dialect::Cairn => "cairn",
-            Dialect::Redis8 => "redis8",
-            Dialect::Redis7 => "redis7",
-            Dialect::Valkey => "valkey",
-            Dialect::Unknown => "unknown",
-        }
-    }
-
     /// Returns true if each step of a path has the same meaning as in Cairn.
     #[inline]
     pub(crate) fn has_same_paths(self) -> bool {

@@ -12,31 +12,31 @@ use crate::engine::memory::eviction::clock_format;
 use crate::engine::messages::notify::GENERIC;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
-use crate::rdb::RdbDialect;
+use crate::rdb::chosen_peer;
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::access_clock::ClockFormat;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
-use crate::types::features::Feature;
+use crate::types::features::{Feature, FeatureSet};
 
 const TARGET_EXISTS: ReplyError = ReplyError::of_class(ErrorClass::Data, "BUSYKEY Target key name already exists.");
 /// RESTORE accepts strings of this length in a payload, even if `proto-max-bulk-len` is lower. The reason is that such
 /// a string can be compressed, or contain many elements.
 const UNPACKED_BYTES_MAX: u64 = 1 << 30;
 
-/// Returns the dialect of payloads for a receiver that this server does not know.
-pub(super) fn configured_dialect(cx: &Cx<'_>) -> RdbDialect {
-    RdbDialect::chosen_by(cx.config().rdb_dialect).unwrap_or_default()
+/// Returns the features of a receiver of payloads that this server does not know.
+pub(super) fn configured_peer(cx: &Cx<'_>) -> FeatureSet {
+    chosen_peer(cx.config().rdb_dialect).unwrap_or(FeatureSet::REDIS_FORMAT)
 }
 
 /// DUMP key
 pub fn dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let compressing = cx.config().rdbcompression;
-    let dialect = configured_dialect(cx);
+    let peer = configured_peer(cx);
     match cx.keyspace.read(args[1]) {
-        Some(entry) => cx.reply.bulk(&payload::encode_for(dialect, to_rdb_value(entry), compressing)),
+        Some(entry) => cx.reply.bulk(&payload::encode_for(peer, to_rdb_value(entry), compressing)),
         None => cx.reply.null(),
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use smallvec::{SmallVec, smallvec};
 
 use super::delete_key;
-use super::dump::configured_dialect;
+use super::dump::configured_peer;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::commands::arguments::parse_integer;
@@ -25,8 +25,9 @@ use crate::execution::effects;
 use crate::execution::registry::{self, CommandId};
 use crate::execution::{Executor, statistics};
 use crate::rdb::convert::to_rdb_value;
-use crate::rdb::{RdbDialect, payload};
+use crate::rdb::payload;
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::types::features::{Feature, FeatureSet};
 use crate::types::peer::Product;
 
 /// Timeout for calls whose timeout argument is 0 or negative.
@@ -90,15 +91,9 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let keys = options.first_key.map_or(&args[3..4], |at| &args[at..]);
     let is_valkey =
         cx.engine().cluster.read(|state| state.node_at(args[1], args[2]).map(|node| node.runs(Product::Valkey)));
-    let configured = configured_dialect(cx);
-    let dialect = match (is_valkey.flatten(), configured.is_older()) {
-        (Some(true), false) => RdbDialect::Valkey,
-        (Some(true), true) => RdbDialect::OlderValkey,
-        (Some(false), false) => RdbDialect::Redis,
-        (Some(false), true) => RdbDialect::OlderRedis,
-        (None, _) => configured,
-    };
-    let migrated_keys: Vec<MigratedKey> = keys.iter().filter_map(|key| serialize_key(cx, key, dialect)).collect();
+    let configured = configured_peer(cx);
+    let peer = is_valkey.flatten().map_or(configured, |is_valkey| configured.with(Feature::ValkeyRdb, is_valkey));
+    let migrated_keys: Vec<MigratedKey> = keys.iter().filter_map(|key| serialize_key(cx, key, peer)).collect();
     if migrated_keys.is_empty() {
         cx.reply.simple("NOKEY");
         return Ok(());
@@ -111,7 +106,7 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         timeout: Duration::from_millis(if timeout_ms > 0 { timeout_ms as u64 } else { DEFAULT_TIMEOUT_MS }),
         replace: options.replace,
         is_importing: cx.engine().cluster.is_enabled(),
-        dialect,
+        peer,
         keys: migrated_keys,
     };
     // The transport is missing if the program has no network layer.
@@ -154,10 +149,10 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Returns a key with its present value as a DUMP payload, or `None` if the key does not exist.
-fn serialize_key(cx: &mut Cx<'_>, key: &[u8], dialect: RdbDialect) -> Option<MigratedKey> {
+fn serialize_key(cx: &mut Cx<'_>, key: &[u8], peer: FeatureSet) -> Option<MigratedKey> {
     let compressing = cx.config().rdbcompression;
     let entry = cx.keyspace.read(key)?;
-    let (payload, expiry_ms) = (payload::encode_for(dialect, to_rdb_value(entry), compressing), entry.expiry_ms());
+    let (payload, expiry_ms) = (payload::encode_for(peer, to_rdb_value(entry), compressing), entry.expiry_ms());
     Some(MigratedKey { key: key.to_vec(), payload, expiry_ms })
 }
 

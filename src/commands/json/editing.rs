@@ -8,9 +8,10 @@
 
 use std::borrow::Cow;
 
-use cairn_json::{Dialect, Error, Limits, Parsed, Path, text};
+use cairn_json::{Error, Limits, Parsed, Path, text};
 
 use super::{DEFAULT_PATH, OTHER_TYPE, limits};
+use crate::commands::redis_copies::author;
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::Effect;
 use crate::execution::Cx;
@@ -18,6 +19,7 @@ use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::types::features::Feature;
 use crate::types::json::{EntryDocument, root_of};
+use crate::types::peer::Product;
 
 pub(super) fn exists(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
     Ok(cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some())
@@ -55,7 +57,7 @@ pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
     if !is_relayed && cx.engine().needs_json_results() {
         return Propagation::Result;
     }
-    if !is_relayed || limits(cx).dialect == Dialect::Cairn {
+    if !is_relayed || author(cx) == Product::Cairn {
         cx.engine().on_newer_write(Feature::JsonPaths);
     }
     Propagation::Command

@@ -14,7 +14,7 @@ mod set;
 mod tests;
 mod write;
 
-use cairn_json::{Error, Limits, Rules, Value};
+use cairn_json::{Dialect, Error, Limits, Rules, Value};
 pub use get::{get, mget, resp};
 pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
 pub use mset::mset;
@@ -22,12 +22,13 @@ pub use set::{merge, set};
 pub use write::{arrappend, arrinsert, arrpop, arrtrim, clear, del, numincrby, nummultby, numpowby, strappend, toggle};
 
 use crate::base::number::parse_i64;
+use crate::commands::redis_copies::author;
 use crate::engine::CommandKeyspace;
-use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::ValueType;
 use crate::types::json::root_of;
+use crate::types::peer::Product;
 
 /// The path of a command whose path is optional.
 const DEFAULT_PATH: &[u8] = b".";
@@ -48,7 +49,7 @@ impl From<Error> for ReplyError {
 }
 
 /// Returns the limits of the command. A replayed write must not fail at the limits for clients, and has the dialect of
-/// its source.
+/// its author.
 #[inline]
 fn limits(cx: &Cx<'_>) -> Limits {
     if !cx.keyspace.is_replay() {
@@ -56,10 +57,12 @@ fn limits(cx: &Cx<'_>) -> Limits {
         let rules = if cx.session.must_obey() { Rules::Redis } else { Rules::Corrected };
         return Limits { rules, ..Limits::CLIENT };
     }
-    let dialect = match cx.session.origin {
-        Origin::Primary { .. } => cx.engine().json_dialect_of_stream(),
-        Origin::File { dialect } => dialect,
-        _ => cairn_json::Dialect::Cairn,
+    let dialect = match author(cx) {
+        Product::Cairn => Dialect::Cairn,
+        Product::Redis8 => Dialect::Redis8,
+        Product::Redis7 => Dialect::Redis7,
+        Product::Valkey => Dialect::Valkey,
+        Product::Unknown => Dialect::Unknown,
     };
     Limits { dialect, ..Limits::ACCEPTED }
 }

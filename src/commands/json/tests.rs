@@ -1,9 +1,8 @@
 //! Tests of what differs from Redis, and of effects. `tests/server/json.rs` compares the usual replies.
 
-use cairn_json::Dialect;
-
 use crate::engine::clients::origin::Origin;
 use crate::execution::testing::TestServer;
+use crate::types::peer::Product;
 
 /// Runs a command whose arguments are separated by spaces, and returns its reply with spaces for line ends.
 fn run(server: &mut TestServer, line: &str) -> String {
@@ -125,7 +124,7 @@ fn the_effect_of_a_corrected_write_follows_the_rules_of_redis() {
 fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
     let before = r#"{"l":[1,2],"m":{"a":1,"a,b":2}}"#;
     let (mut primary, mut replica) = (TestServer::new(), TestServer::new());
-    replica.session(0).origin = Origin::File { dialect: Dialect::Redis8 };
+    replica.session(0).origin = Origin::File { author: Product::Redis8 };
     run(&mut replica, &format!("JSON.SET k $ {before}"));
     for (line, after) in [
         ("JSON.DEL k $.l[0,0]", r#"{"l":[2],"m":{"a":1,"a,b":2}}"#),
@@ -149,7 +148,7 @@ fn a_write_of_redis_8_fails_if_redis_changes_other_values() {
 #[test]
 fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
     let mut server = TestServer::new();
-    server.session(0).origin = Origin::File { dialect: Dialect::Redis8 };
+    server.session(0).origin = Origin::File { author: Product::Redis8 };
     for (array, operand, differs) in [
         ("[0.5,1.5]", "0.1", true),
         ("[0.5,1.5]", "4096", true),
@@ -173,7 +172,7 @@ fn arithmetic_of_redis_8_fails_if_redis_can_round_it() {
 #[test]
 fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
     let mut server = TestServer::new();
-    server.session(0).origin = Origin::File { dialect: Dialect::Redis7 };
+    server.session(0).origin = Origin::File { author: Product::Redis7 };
     run(&mut server, &format!("JSON.SET k $ [{}]", [r#"{"n":1}"#; 11].join(",")));
     for (path, differs) in [("$[*].n", false), ("$[0:10]", false), ("$[2,10]", false), ("$[1,10]", true)] {
         assert_eq!(run(&mut server, &format!("JSON.SET k {path} 0")).contains("another meaning"), differs, "{path}");
@@ -182,9 +181,9 @@ fn redis_stack_can_skip_an_element_whose_index_begins_with_another_index() {
 
 #[test]
 fn writes_of_other_servers_keep_their_meaning_or_fail() {
-    for dialect in [Dialect::Redis7, Dialect::Valkey] {
+    for author in [Product::Redis7, Product::Valkey] {
         let mut server = TestServer::new();
-        server.session(0).origin = Origin::File { dialect };
+        server.session(0).origin = Origin::File { author };
         run(&mut server, r#"JSON.SET k $ {"list":[{"n":1},{"n":2},{}],"map":{"a":{"n":1}}}"#);
         assert_eq!(run(&mut server, "JSON.NUMINCRBY k $.list[?(@.n>1)].n 1"), "$3 [3]");
         assert!(run(&mut server, "JSON.DEL k $.map[?(@.n==1)]").contains("another meaning"));
@@ -194,7 +193,7 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
             "JSON.ARRTRIM k $.list -1 -1",
             "JSON.NUMINCRBY k $.*[1,0].n 0",
         ] {
-            assert_eq!(run(&mut server, line).contains("another meaning"), dialect == Dialect::Valkey, "{line}");
+            assert_eq!(run(&mut server, line).contains("another meaning"), author == Product::Valkey, "{line}");
         }
         server.captured_effects();
         run(&mut server, "JSON.DEL k $.*");
@@ -204,9 +203,9 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
 
 #[test]
 fn the_triples_of_one_key_find_their_places_in_the_old_document() {
-    for dialect in [Dialect::Redis8, Dialect::Valkey] {
+    for author in [Product::Redis8, Product::Valkey] {
         let mut server = TestServer::new();
-        server.session(0).origin = Origin::File { dialect };
+        server.session(0).origin = Origin::File { author };
         for (triples, expected, is_same_in_valkey) in [
             ("k $.z 1 k $.l[0] 7", r#"{"a":{"x":1},"l":[7,2],"z":1}"#, true),
             ("k $.z 1 k $.z 2", r#"{"a":{"x":1},"l":[1,2],"z":1}"#, false),
@@ -216,7 +215,7 @@ fn the_triples_of_one_key_find_their_places_in_the_old_document() {
         ] {
             run(&mut server, r#"JSON.SET k $ {"a":{"x":1},"l":[1,2]}"#);
             let reply = run(&mut server, &format!("JSON.MSET {triples}"));
-            if dialect == Dialect::Valkey && !is_same_in_valkey {
+            if author == Product::Valkey && !is_same_in_valkey {
                 assert!(reply.contains("another meaning"), "{triples}");
             } else {
                 assert_eq!(document(&mut server, "k"), expected);
@@ -228,7 +227,7 @@ fn the_triples_of_one_key_find_their_places_in_the_old_document() {
 #[test]
 fn a_file_of_an_unknown_server_cannot_empty_the_root() {
     let mut server = TestServer::new();
-    server.session(0).origin = Origin::File { dialect: Dialect::Unknown };
+    server.session(0).origin = Origin::File { author: Product::Unknown };
     run(&mut server, "JSON.SET k $ [1,2]");
     assert_eq!(run(&mut server, "JSON.DEL k $[0]"), ":1");
     assert!(run(&mut server, "JSON.DEL k $[0]").contains("another meaning"));

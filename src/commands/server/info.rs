@@ -25,10 +25,11 @@ use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
 use crate::metrics::slow_log::LogKind;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
+use crate::replication::replica_options::Probe;
 use crate::store::DbIndex;
 use crate::store::key_counts::DbCounts;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
-use crate::types::features::Feature;
+use crate::types::features::{Feature, FeatureSet};
 
 /// Maximum number of refused (damaged) slots that INFO lists with their reasons.
 const REFUSED_SLOTS_SHOWN_MAX: usize = 32;
@@ -578,15 +579,15 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
     if let count @ 1.. = older.online_without(Feature::Redis8Data).len() {
         text.field("older_replicas", count);
     }
-    let missing = Feature::ALL.into_iter().filter(|feature| !older.online_without(*feature).is_empty());
-    if let names @ [_, ..] = missing.map(Feature::name).collect::<Vec<_>>().as_slice() {
+    let missing = FeatureSet::DATA.iter().filter(|feature| !older.online_without(*feature).is_empty());
+    if let names @ [_, ..] = missing.map(|feature| feature.row().name).collect::<Vec<_>>().as_slice() {
         text.field("replicas_lack", names.join(" "));
     }
-    if let count @ 1.. = replicas.iter().filter(|replica| replica.options.lock().is_unchecked).count() {
+    if let count @ 1.. = replicas.iter().filter(|replica| replica.options.lock().probe == Probe::Failed).count() {
         text.field("unchecked_replicas", count);
     }
     if let Some(feature) = older.refused_feature() {
-        text.field("refused_replica_lacks", feature.name());
+        text.field("refused_replica_lacks", feature.row().name);
     }
     if config.replica_acks > 0 {
         text.field("clients_waiting_for_acks", engine.feeds.replication_stream.acks.waiting_count());

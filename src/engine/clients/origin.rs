@@ -9,12 +9,11 @@
 
 use std::sync::Arc;
 
-use cairn_json::Dialect;
-
 use super::ClientKind;
 use super::session::{ReplyMode, Session};
 use crate::base::pieces::Pieces;
 use crate::engine::cluster::slot_imports::SlotImport;
+use crate::types::peer::Product;
 
 pub enum Origin {
     /// A client, or a task of this server that acts like a client.
@@ -25,9 +24,9 @@ pub enum Origin {
     /// The primary of this replica. `relay_buffer` has its requests until they are relayed to the replicas of this
     /// server. A transaction is relayed when it is complete.
     Primary { relay_buffer: Box<Pieces> },
-    /// A file that is being imported, or the commands of a rewind. They may run while the server is loading. `dialect`
+    /// A file that is being imported, or the commands of a rewind. They may run while the server is loading. `author`
     /// says which server has written the commands.
-    File { dialect: Dialect },
+    File { author: Product },
     /// The source of an atomic move.
     Move(Arc<SlotImport>),
 }

@@ -40,9 +40,9 @@ use super::slots::MigratingSlots;
 use crate::base::clock::Ticks;
 use crate::engine::clients::ClientHandle;
 use crate::engine::state::Engine;
-use crate::rdb::RdbDialect;
 use crate::resp::Protocol;
 use crate::store::DbIndex;
+use crate::types::features::FeatureSet;
 
 /// A key with the value that is sent.
 pub struct MigratedKey {
@@ -71,8 +71,8 @@ pub struct MigrateRequest {
     pub replace: bool,
     /// True if the other server is a node of the same cluster, and does not own the slot yet.
     pub is_importing: bool,
-    /// Format of the payloads.
-    pub dialect: RdbDialect,
+    /// The features for which the payloads are written.
+    pub peer: FeatureSet,
     pub keys: Vec<MigratedKey>,
 }
 

@@ -29,6 +29,7 @@ use crate::engine::clients::ClientHandle;
 use crate::engine::temporary_files::has_temporary_space;
 use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncSchedule, timeout_ms};
 use crate::replication::replica_options::{ReplicaOptions, SyncContent};
+use crate::types::features::Feature;
 
 /// Time between two checks if a writer that waits must stop.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
@@ -234,9 +235,9 @@ impl FullSyncs {
         let fits = |copy: &FullSync| {
             let is_too_old = wanted.needs_new_start && copy.is_started.load(Ordering::Relaxed);
             !is_too_old
-                && copy.content == options.rdb_content
+                && copy.content == wanted.content
                 && copy.has_stream == wanted.has_stream
-                && wanted.method.can_join(copy.method, options.supports_eof)
+                && wanted.method.can_join(copy.method, options.has(Feature::Delimiter))
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
         let copy = fitting.unwrap_or_else(|| {
@@ -325,7 +326,7 @@ impl Engine {
                 && has_temporary_space(2 * self.memory.used_bytes.load(Ordering::Relaxed))
         };
         let method = SyncMethod::select(options, &config, can_write_file);
-        let mut wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
+        let mut wanted = FullSync::new(options.content(), method, &config, now_ms);
         if let Some(slots) = &options.copy_slots {
             wanted.slots = slots.iter().collect();
         }
@@ -346,8 +347,8 @@ mod tests {
     fn replicas_share_a_copy_that_they_can_read() {
         let copies = FullSyncs::default();
         let whole = SyncContent::default();
-        let [with_eof, plain_only] =
-            [true, false].map(|supports_eof| ReplicaOptions { supports_eof, ..ReplicaOptions::default() });
+        let [with_eof, plain_only] = ["capa eof", ""].map(ReplicaOptions::of);
+        assert_eq!([with_eof.content(), plain_only.content()], [whole; 2]);
         let config = Config { repl_diskless_sync_max_replicas: 2, ..Config::default() };
         copies.apply_config(&config);
         let new = |content, method| FullSync::new(content, method, &config, 0);
@@ -377,8 +378,7 @@ mod tests {
         let next = copies.join(&clients[3], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
         assert!(!Arc::ptr_eq(&next, &plain), "what has ended is not joined");
         let functions = SyncContent { keys: false, ..whole };
-        let options = ReplicaOptions { rdb_content: functions, ..plain_only };
-        let other = copies.join(&clients[3], &options, new(functions, SyncMethod::RdbFileWithLength));
+        let other = copies.join(&clients[3], &plain_only, new(functions, SyncMethod::RdbFileWithLength));
         assert!(other.content == functions, "it has something else");
         let [first, second] = [0, 1].map(|at| copies.join(&clients[at], &with_eof, new(whole, SyncMethod::SlotCopy)));
         assert!(!Arc::ptr_eq(&first, &second), "a pipe is not shared");

@@ -93,7 +93,7 @@ impl Engine {
                 && !self.cluster.is_enabled();
             self.replication.role.with_link_of(generation, |link| {
                 if action.is_ok() {
-                    self.set_json_dialect_of_primary(handshake.json_dialect());
+                    self.set_author_of_primary(handshake.author());
                 }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {

@@ -12,7 +12,7 @@
 //! also sends results for a Redis that has just lost its link, and for a Redis that follows one of its replicas.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -21,9 +21,9 @@ use crate::base::clock;
 use crate::engine::clients::ClientHandle;
 use crate::engine::{Engine, Session};
 use crate::log::replication::NewerWrites;
-use crate::replication::replica_options::ReplicaOptions;
+use crate::replication::replica_options::{Probe, ReplicaOptions};
 use crate::resp::ReplyError;
-use crate::types::features::{Feature, Features};
+use crate::types::features::{Feature, FeatureSet};
 
 /// For this time after a refused full sync, no other one begins for a replica that lacks the same feature.
 const REFUSAL_MS: u64 = 3000;
@@ -34,16 +34,16 @@ const RESULTS_MS: u64 = 60_000;
 
 struct Link {
     replica: Arc<Replica>,
-    missing: Features,
+    missing: FeatureSet,
     /// The features that the replica lacks or may lack. A write with one of them closes the link.
-    avoided: Features,
+    avoided: FeatureSet,
 }
 
 impl Link {
     /// Returns an offset after which the stream has no write with [`Feature::JsonPaths`]. Returns `None` unless the
     /// replica is online and avoids this feature.
     fn first_safe_offset(&self) -> Option<u64> {
-        self.replica.progress().online_offset().filter(|_| self.avoided.contains(Feature::JsonPaths))
+        self.replica.progress().online_offset().filter(|_| self.avoided.has(Feature::JsonPaths))
     }
 }
 
@@ -72,7 +72,7 @@ impl Readers {
     /// Removes and returns the matching links. A Redis with JSON among them becomes an [`AbsentRedis`].
     fn remove(&mut self, is_match: impl Fn(&Link) -> bool) -> Vec<Link> {
         let removed: Vec<Link> = self.links.extract_if(.., |link| is_match(link)).collect();
-        for link in removed.iter().filter(|link| link.avoided.contains(Feature::JsonPaths)) {
+        for link in removed.iter().filter(|link| link.avoided.has(Feature::JsonPaths)) {
             self.expect_redis(link.first_safe_offset());
         }
         removed
@@ -83,7 +83,7 @@ impl Readers {
         self.links.iter().filter_map(Link::first_safe_offset).chain(of_absent).min()
     }
 
-    fn avoided(&self) -> u16 {
+    fn avoided(&self) -> u64 {
         let of_absent = if self.absent.is_some() { Feature::JsonPaths.bit() } else { 0 };
         self.links.iter().fold(of_absent, |all, link| all | link.avoided.0)
     }
@@ -105,12 +105,12 @@ struct Refusal {
 
 #[derive(Default)]
 pub struct OlderReplicas {
-    /// The [`Features`] that commands have used since the start, also during the replay of the log.
-    written: AtomicU16,
+    /// The features that commands have used since the start, also during the replay of the log.
+    written: AtomicU64,
     /// The writes of earlier processes in the stored stream. After a compaction, the log no longer shows them.
     before_start: Mutex<NewerWrites>,
-    /// The [`Features`] that any reader avoids. It changes only under the lock of `readers`.
-    avoided: AtomicU16,
+    /// The features that any reader avoids. It changes only under the lock of `readers`.
+    avoided: AtomicU64,
     readers: Mutex<Readers>,
     last_refusal: Mutex<Option<Refusal>>,
 }
@@ -118,12 +118,12 @@ pub struct OlderReplicas {
 impl OlderReplicas {
     /// Must be called before the replica gets a position in the stream. Sets the RDB version in `options`.
     pub(super) fn add(&self, replica: &Arc<Replica>, options: &mut ReplicaOptions) -> RunnableStream {
-        let (missing, unknown) = (options.rdb_content.missing, options.unknown_features());
-        let needed = Features(self.written.load(Ordering::SeqCst) & unknown.0);
+        let (missing, unknown) = (options.features().missing(), options.unknown_features());
+        let needed = FeatureSet(self.written.load(Ordering::SeqCst) & unknown.0);
         let version = needed.iter().filter_map(Feature::rdb_version).max();
-        options.rdb_content.rdb_version = version;
+        options.set_rdb_version(version);
         let still_unknown = unknown.iter().filter(|feature| feature.rdb_version() > version);
-        let avoided: Features = missing.iter().chain(still_unknown).collect();
+        let avoided: FeatureSet = missing.iter().chain(still_unknown).collect();
         let first_safe_offset = self.change_readers(|readers| {
             if !avoided.is_empty() {
                 readers.links.push(Link { replica: replica.clone(), missing, avoided });
@@ -173,14 +173,14 @@ impl OlderReplicas {
 
     /// Records that a full sync has failed, because `subject` needs a feature. Returns the reason.
     pub fn on_refused_sync(&self, subject: &str, feature: Feature) -> String {
-        let reason = format!("{subject} needs a replica that is {}", feature.servers());
+        let reason = format!("{subject} needs a replica that is {}", feature.row().servers);
         *self.last_refusal.lock() = Some(Refusal { time_ms: clock::steady_ms(), feature, reason: reason.clone() });
         reason
     }
 
     /// Fails soon after a refused full sync. A replica logs an error with this code, and tries again after a second.
-    pub fn check_sync(&self, missing: Features) -> Result<(), ReplyError> {
-        match self.refusal_within(REFUSAL_MS).filter(|(feature, _)| missing.contains(*feature)) {
+    pub fn check_sync(&self, missing: FeatureSet) -> Result<(), ReplyError> {
+        match self.refusal_within(REFUSAL_MS).filter(|(feature, _)| missing.has(*feature)) {
             Some((_, reason)) => Err(ReplyError::Text(format!("NOMASTERLINK Can't SYNC: {reason}").into())),
             None => Ok(()),
         }
@@ -199,16 +199,19 @@ impl OlderReplicas {
     }
 
     pub fn online_without(&self, feature: Feature) -> Vec<Arc<Replica>> {
-        let is_match = |link: &&Link| link.missing.contains(feature) && link.replica.progress().is_online();
+        let is_match = |link: &&Link| link.missing.has(feature) && link.replica.progress().is_online();
         self.readers.lock().links.iter().filter(is_match).map(|link| link.replica.clone()).collect()
     }
 
     #[cold]
     fn refuse_if_online(&self, feature: Feature) -> Result<(), ReplyError> {
         let Some(replica) = self.online_without(feature).into_iter().next() else { return Ok(()) };
-        let ((host, port), data, servers) = (replica.address(), feature.description(), feature.servers());
-        let hint =
-            if replica.options.lock().is_unchecked { ". Let this server reach its port to check it" } else { "" };
+        let ((host, port), data, servers) = (replica.address(), feature.row().description, feature.row().servers);
+        let hint = if replica.options.lock().probe == Probe::Failed {
+            ". Let this server reach its port to check it"
+        } else {
+            ""
+        };
         Err(ReplyError::Text(
             format!("ERR the replica {host}:{port} cannot hold {data}. Remove it, or use {servers}{hint}").into(),
         ))
@@ -217,10 +220,10 @@ impl OlderReplicas {
     #[cold]
     fn close_links(&self, feature: Feature) {
         self.change_readers(|readers| {
-            for Link { replica, missing, .. } in readers.remove(|link| link.avoided.contains(feature)) {
+            for Link { replica, missing, .. } in readers.remove(|link| link.avoided.has(feature)) {
                 replica.client.kill();
-                let (peer, data) = (replica.client.peer.address(), feature.description());
-                let verb = if missing.contains(feature) { "cannot hold" } else { "may be too old for" };
+                let (peer, data) = (replica.client.peer.address(), feature.row().description);
+                let verb = if missing.has(feature) { "cannot hold" } else { "may be too old for" };
                 tracing::warn!("Closed the link to the replica {peer}: it {verb} {data}.");
             }
             if let (Feature::JsonPaths, Some(absent)) = (feature, &mut readers.absent) {
@@ -234,7 +237,7 @@ impl Engine {
     /// Returns true if a replica or an absent Redis lacks or may lack the feature.
     #[inline]
     pub fn is_avoided(&self, feature: Feature) -> bool {
-        Features(self.replication.replicas.older.avoided.load(Ordering::Relaxed)).contains(feature)
+        FeatureSet(self.replication.replicas.older.avoided.load(Ordering::Relaxed)).has(feature)
     }
 
     /// Returns true if the stream must have the results of the writes with [`Feature::JsonPaths`].
@@ -258,12 +261,12 @@ impl Engine {
     #[inline]
     pub fn on_newer_write(&self, feature: Feature) {
         let older = &self.replication.replicas.older;
-        if !Features(older.written.load(Ordering::SeqCst)).contains(feature) {
+        if !FeatureSet(older.written.load(Ordering::SeqCst)).has(feature) {
             // Update the file first. When `written` has the feature, other threads assume that the file has it too.
             self.feeds.replication_stream.store_features(feature.bit());
             older.written.fetch_or(feature.bit(), Ordering::SeqCst);
         }
-        if Features(older.avoided.load(Ordering::SeqCst)).contains(feature) {
+        if FeatureSet(older.avoided.load(Ordering::SeqCst)).has(feature) {
             older.close_links(feature);
         }
     }

@@ -20,6 +20,7 @@ use crate::replication::primary::{FullSyncProgress, LinkAction, LinkInput, Repli
 use crate::replication::psync::{Exactness, FullSyncReason, PsyncReply, PsyncRequest};
 use crate::replication::replica_progress::ReplicaProgress;
 use crate::resp::ReplyError;
+use crate::types::features::Feature;
 
 pub struct ReplicaFeed {
     replica: Arc<Replica>,
@@ -78,7 +79,7 @@ impl ReplicaFeed {
             Ok((offset, cursor)) => {
                 totals.partial_syncs.add(1);
                 tracing::info!("Partial resynchronization request from {peer} accepted at {offset}.");
-                let replication_id = options.supports_psync2.then(|| ids.current());
+                let replication_id = options.has(Feature::Psync2).then(|| ids.current());
                 chunk.extend(PsyncReply::Continue { replication_id }.encode());
                 (ReplicaProgress::partial_sync(offset, now_ms), ReplicaLink::partial_sync(), None, Some(cursor))
             }
@@ -156,7 +157,7 @@ impl ReplicaFeed {
         }
         let has_acked = self.replica.progress().acked_offset().is_some();
         let id = engine.replication.ids.lock().current().to_owned();
-        let announces_inexact = engine.is_inexact_copy() && self.replica.options.lock().supports_slot_copy;
+        let announces_inexact = engine.is_inexact_copy() && self.replica.options.lock().has(Feature::SlotCopy);
         let exactness = if announces_inexact { Exactness::Inexact } else { Exactness::Exact };
         self.link.step(LinkInput { replication_id: &id, exactness, sync_progress, has_acked, now_ms })
     }
@@ -201,7 +202,7 @@ impl Engine {
     pub fn check_sync(&self, session: &Session) -> Result<(), ReplyError> {
         self.source_state().check_sync()?;
         let replica = session.replica.as_ref().filter(|_| !session.is_connected_replica());
-        let missing = replica.map(|replica| replica.options.lock().rdb_content.missing);
+        let missing = replica.map(|replica| replica.options.lock().features().missing());
         self.replication.replicas.older.check_sync(missing.unwrap_or_default())
     }
 }

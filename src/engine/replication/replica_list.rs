@@ -58,7 +58,7 @@ impl Replica {
             let address = self.client.peer.address();
             address.rsplit_once(':').map_or(address.clone(), |(host, _)| host.trim_matches(['[', ']']).to_owned())
         };
-        (options.address.clone().unwrap_or_else(peer), options.listening_port)
+        (options.address.clone().unwrap_or_else(peer), options.listening_port.unwrap_or(0))
     }
 }
 

@@ -8,11 +8,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
-use cairn_json::Dialect;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::json_dialect::StreamDialect;
+use super::stream_author::StreamAuthor;
 use super::write_defaults::StreamDefaults;
 use crate::base::clock;
 use crate::cluster::ClusterState;
@@ -34,6 +33,7 @@ use crate::replication::rewind::RewindState;
 use crate::replication::takeover::Obstacle;
 use crate::resp::write_command;
 use crate::store::DbIndex;
+use crate::types::peer::Product;
 
 type Link = LinkToPrimary<Arc<ClientHandle>>;
 
@@ -68,7 +68,7 @@ pub struct ReplicaRole {
     /// The database that the primary's stream has selected. Changes together with the stream, while the global lock is
     /// held shared.
     pub selected_db: AtomicU16,
-    pub(super) json_dialect: StreamDialect,
+    pub(super) author: StreamAuthor,
     pub(super) write_defaults: StreamDefaults,
     pub local_expiries: LocalExpiries,
     /// Offset up to which the stream is known to be on the disk. 0 if there is no log.
@@ -174,7 +174,7 @@ impl Engine {
     pub fn replconf_ack_command(&self) -> Vec<u8> {
         let durable_offset = self.replication.role.durable_offset.load(Ordering::Relaxed);
         let mut commands = ack_command(self.feeds.replication_stream.end(), durable_offset);
-        if self.needs_json_results() && self.json_dialect_of_stream() == Dialect::Cairn {
+        if self.needs_json_results() && self.stream_author() == Product::Cairn {
             write_command(&mut commands, &[&b"REPLCONF"[..], JSON_RESULTS_OPTION, b"1"]);
         }
         commands

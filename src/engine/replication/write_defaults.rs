@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwapOption;
-use cairn_json::Dialect;
 
 use crate::config::Config;
 use crate::config::write_defaults::{self, Words};
 use crate::engine::Engine;
 use crate::log::replication::StreamMark;
 use crate::replication::replica::{Handshake, HandshakeAction};
+use crate::types::peer::Product;
 
 /// Only the write defaults of each `Config` count. `None` means that they are unknown, so this server uses its own.
 #[derive(Default)]
@@ -61,8 +61,8 @@ impl Engine {
 
     /// Returns the write defaults for the stream after `sync`.
     fn next_write_defaults(&self, handshake: &Handshake, sync: &HandshakeAction) -> Option<Arc<Config>> {
-        match (handshake.write_defaults(), handshake.json_dialect()) {
-            (Ok(words), Dialect::Redis8) | (Ok(words @ [_, ..]), _) => {
+        match (handshake.write_defaults(), handshake.author()) {
+            (Ok(words), Product::Redis8) | (Ok(words @ [_, ..]), _) => {
                 Some(Arc::new(write_defaults::replace(&self.config.load(), words)))
             }
             // Only the direct replica of Redis keeps old values. The other replicas get the values of their primary.

@@ -16,27 +16,22 @@ use crate::engine::Engine;
 use crate::engine::clients::Peer;
 use crate::engine::replication::Replica;
 use crate::net::socket::connect_from;
+use crate::replication::replica_options::Probe;
 use crate::resp::write_command;
-use crate::types::features::{Feature, Features};
+use crate::types::features::FeatureSet;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: u64 = 4096;
 /// A command that Cairn and Valkey have, but Redis lacks.
 const VALKEY_COMMAND: &str = "DELIFEQ";
 
-/// Adds the features that the replica lacks to its options. Logs a warning if the replica gives no clear answer.
+/// Stores the result of the probe in the options of the replica. Logs a warning if it gives no clear answer.
 pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, has_tls: bool) {
-    let outcome = timeout(TIMEOUT, find_missing(&engine, &replica, has_tls)).await;
+    let outcome = timeout(TIMEOUT, find_features(&engine, &replica, has_tls)).await;
     match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(missing) => replica.options.lock().on_probe(missing),
+        Ok(found) => replica.options.lock().probe = Probe::Found(found),
         Err(error) => {
-            let mut options = replica.options.lock();
-            options.on_failed_probe();
-            // No RDB version shows whether a replica has a module.
-            let of_modules =
-                [Feature::Json, Feature::Search, Feature::VectorSets, Feature::Sketches, Feature::TimeSeries];
-            options.rdb_content.missing.0 |= Features::from_iter(of_modules).0;
-            drop(options);
+            replica.options.lock().probe = Probe::Failed;
             let (host, port) = replica.address();
             tracing::warn!(
                 "Cannot ask the replica {host}:{port} which commands it knows: {error}. After a write of newer data, it \
@@ -47,22 +42,20 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
     }
 }
 
-async fn find_missing(engine: &Engine, replica: &Replica, has_tls: bool) -> io::Result<Features> {
+async fn find_features(engine: &Engine, replica: &Replica, has_tls: bool) -> io::Result<FeatureSet> {
     let Peer::Tcp { peer, .. } = replica.client.peer else { return Err(io::Error::other("it has no IP address")) };
-    let address = SocketAddr::new(peer.ip().to_canonical(), replica.options.lock().listening_port);
+    let address = SocketAddr::new(peer.ip().to_canonical(), replica.address().1);
     let config = engine.config.load();
     let socket = connect_from(&config.bind_source_addr, address).await?;
     let mut socket = BufReader::new(engine.tls.connector(has_tls)?.connect("", socket).await?);
     if has_command(&mut socket, VALKEY_COMMAND).await? {
         return Err(io::Error::other("the server on this port is not Redis"));
     }
-    let mut missing = Features::default();
-    for (feature, command) in Feature::ALL.into_iter().filter_map(|feature| Some((feature, feature.command()?))) {
-        if !has_command(&mut socket, command).await? {
-            missing.0 |= feature.bit();
-        }
+    let mut found = FeatureSet::default();
+    for (feature, command) in FeatureSet::DATA.iter().filter_map(|feature| Some((feature, feature.command()?))) {
+        found = found.with(feature, has_command(&mut socket, command).await?);
     }
-    Ok(missing)
+    Ok(found)
 }
 
 /// Returns true for an error that Redis gives only after it has found the command.

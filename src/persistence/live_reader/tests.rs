@@ -16,10 +16,10 @@ use crate::log::slot_log_reader::raw_records;
 use crate::persistence::live_slots::EngineSlots;
 use crate::persistence::snapshot::SnapshotWriter;
 use crate::persistence::{import, live_snapshot};
-use crate::rdb::RdbDialect;
 use crate::store::ValueType;
 use crate::store::stream::{PendingEntry, Stream, StreamId};
 use crate::types::digest;
+use crate::types::features::FeatureSet;
 
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;
@@ -148,14 +148,14 @@ fn contents(engine: &Engine) -> BTreeMap<(DbIndex, Vec<u8>), Digest> {
     contents
 }
 
-fn slot_reader(engine: &Engine, config: &Config, dialect: RdbDialect) -> Arc<LiveReader> {
-    let encoder = Box::new(crate::persistence::snapshot::write_options(config, dialect));
+fn slot_reader(engine: &Engine, config: &Config, peer: FeatureSet) -> Arc<LiveReader> {
+    let encoder = Box::new(crate::persistence::snapshot::write_options(config, peer));
     Arc::new(LiveReader::new(&engine.keyspace, slot().index()..slot().index() + 1, encoder))
 }
 
 /// Returns the data set that a snapshot from `reader` contains.
-fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pacer: &mut dyn Pacer) -> Arc<Engine> {
-    let options = crate::rdb::RdbWriteOptions { dialect, ..Default::default() };
+fn load_snapshot(engine: &Engine, reader: &LiveReader, peer: FeatureSet, pacer: &mut dyn Pacer) -> Arc<Engine> {
+    let options = crate::rdb::RdbWriteOptions { peer, ..Default::default() };
     let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), options, 0, std::iter::empty()).unwrap();
     live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
     let (written_keys, copy) = (file.key_count, TestServer::new().engine);
@@ -187,8 +187,8 @@ fn readers_see_the_slot_as_it_was_when_they_began() {
                 server.run(&random_change(&mut rng, kinds));
             }
         };
-        let dialect = [RdbDialect::Redis, RdbDialect::Valkey][usize::from(seed % 3 == 2)];
-        let reader = slot_reader(&engine, &Config { rdbcompression: seed < 4, ..Config::default() }, dialect);
+        let peer = [FeatureSet::REDIS_FORMAT, FeatureSet::VALKEY_FORMAT][usize::from(seed % 3 == 2)];
+        let reader = slot_reader(&engine, &Config { rdbcompression: seed < 4, ..Config::default() }, peer);
         let (before_snapshot, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         change(20);
 
@@ -197,7 +197,7 @@ fn readers_see_the_slot_as_it_was_when_they_began() {
         let replayed = replay_base(&engine, &mut Writer(|| change(seed % 3 + 1)));
         assert!(contents(&replayed) == before_base, "the base of seed {seed}");
 
-        let loaded = load_snapshot(&engine, &reader, dialect, &mut Writer(|| change(2)));
+        let loaded = load_snapshot(&engine, &reader, peer, &mut Writer(|| change(2)));
         assert!(contents(&loaded) == before_snapshot, "the snapshot of seed {seed}");
     }
 }
@@ -208,7 +208,8 @@ fn a_change_of_one_item_reads_little() {
     let engine = server.engine.clone();
     let mut rng = Rng::from_seed(1);
     for _ in 0..100 {
-        let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+        let reader =
+            slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, FeatureSet::REDIS_FORMAT);
         let _observer = engine.keyspace.add_observer(reader.clone());
         let line = random_change(&mut rng, EDITS);
         // These commands may change many items. ARRING does so if it resizes the ring.
@@ -231,14 +232,14 @@ fn a_reader_that_falls_behind_needs_little_memory() {
         server.call(&[b"RPUSH", b"{t}list", &value]);
         server.call(&[b"SET", format!("{{t}}{number}").as_bytes(), &value]);
     }
-    let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+    let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, FeatureSet::REDIS_FORMAT);
     let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
     for number in 0..500 {
         server.run("RPOP {t}list");
         server.run(&format!("DEL {{t}}{number}"));
     }
     assert!(reader.memory.bytes() < 6 << 20, "{} bytes", reader.memory.bytes());
-    assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+    assert!(contents(&load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut Writer(|| ()))) == before);
     assert!(reader.memory.bytes() < 1 << 20, "{} bytes", reader.memory.bytes());
 }
 
@@ -301,12 +302,12 @@ fn readers_see_consumer_groups_as_they_were_when_they_began() {
                 server.run(&random_group_change(&mut rng, 8 + seed % 3));
             }
         };
-        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let reader = slot_reader(&engine, &Config::default(), FeatureSet::REDIS_FORMAT);
         let (before_snapshot, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         change(seed % 5);
         let before_base = contents(&engine);
         assert!(contents(&replay_base(&engine, &mut Writer(|| change(1)))) == before_base, "the base of seed {seed}");
-        let loaded = load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| change(1)));
+        let loaded = load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut Writer(|| change(1)));
         assert!(contents(&loaded) == before_snapshot, "the snapshot of seed {seed}");
     }
 }
@@ -318,7 +319,7 @@ fn many_pending_entries_are_read_in_steps_and_not_copied() {
         let engine = server.engine.clone();
         server.run("XGROUP CREATE {t}stream g0 0 MKSTREAM");
         add_pending(&engine, (1..=20_000).map(|ms| StreamId::new(ms, 0)));
-        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let reader = slot_reader(&engine, &Config::default(), FeatureSet::REDIS_FORMAT);
         let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         let read_bytes = || reader.large_values.lock()[0].output.items.lock().total_bytes() as usize;
         for id in (1..=20_000).step_by(2000) {
@@ -328,7 +329,7 @@ fn many_pending_entries_are_read_in_steps_and_not_copied() {
         assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
         server.run(removal);
         assert!(reader.memory.bytes() < 20_000 * 60, "{removal} keeps {} bytes", reader.memory.bytes());
-        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+        assert!(contents(&load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut Writer(|| ()))) == before);
         assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
     }
 }
@@ -343,13 +344,13 @@ fn the_removal_of_many_pending_entries_does_not_read_the_stream() {
         }
         server.run("XGROUP CREATE {t}stream g0 0");
         server.run("XREADGROUP GROUP g0 c0 STREAMS {t}stream >");
-        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let reader = slot_reader(&engine, &Config::default(), FeatureSet::REDIS_FORMAT);
         let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         for line in [removal, "XGROUP CREATE {t}stream g0 0", "XREADGROUP GROUP g0 c1 COUNT 2 STREAMS {t}stream >"] {
             server.run(line);
             assert_eq!(reader.large_values.lock()[0].output.items.lock().total_bytes(), 0, "{removal}, then {line}");
         }
-        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+        assert!(contents(&load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut Writer(|| ()))) == before);
     }
 }
 
@@ -371,7 +372,7 @@ fn many_groups_and_consumers_are_read_in_steps_and_not_copied() {
         let engine = server.engine.clone();
         server.run("XGROUP CREATE {t}stream g0 0 MKSTREAM");
         (1..=COUNT).for_each(|number| drop(server.run(&create.replace('#', &number.to_string()))));
-        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let reader = slot_reader(&engine, &Config::default(), FeatureSet::REDIS_FORMAT);
         let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         server.run(&change.replace('#', "5000"));
         assert!(encoded_bytes(&reader) < 16 << 10, "{change} reads {} bytes", encoded_bytes(&reader));
@@ -381,7 +382,7 @@ fn many_groups_and_consumers_are_read_in_steps_and_not_copied() {
             steps += 1;
             assert!(reader.memory.bytes() < 64 << 10, "{create}: {} bytes", reader.memory.bytes());
         });
-        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut check_step)) == before);
+        assert!(contents(&load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut check_step)) == before);
         assert!(steps > COUNT / 256, "{create}: {steps} steps");
     }
 }
@@ -405,7 +406,8 @@ fn old_pending_entries_wait_in_the_file() {
             server.run(&format!("XADD {{t}}stream {number} field value"));
             server.run(&format!("XCLAIM {{t}}stream g0 c{} 0 {number} FORCE JUSTID", number % 2 * number));
         }
-        let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+        let reader =
+            slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, FeatureSet::REDIS_FORMAT);
         let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
         // This fills the memory of the spool.
         server.run("DEL {t}filler");
@@ -413,6 +415,6 @@ fn old_pending_entries_wait_in_the_file() {
         server.run(&change);
         let kept_bytes = reader.memory.bytes().saturating_sub(bytes_before);
         assert!(kept_bytes < 128 << 10, "{change:.20} keeps {kept_bytes} bytes");
-        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+        assert!(contents(&load_snapshot(&engine, &reader, FeatureSet::REDIS_FORMAT, &mut Writer(|| ()))) == before);
     }
 }

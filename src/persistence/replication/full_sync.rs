@@ -99,7 +99,7 @@ fn write_rdb(
     let codes = catalog
         .items()
         .filter(|entry| if Definitions::is_stored_form(entry) { content.keys } else { content.functions });
-    let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.dialect) };
+    let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.peer) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;
     if content.keys {
@@ -121,7 +121,7 @@ fn write_live_rdb(
     let unsaved_slots = || if full_sync.has_stream { SlotSet::default() } else { engine.unsaved_slots() };
     let (reader, FullSyncStart { observer, cursor, catalog, selected_db }) = loop {
         let left_out = unsaved_slots();
-        let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect, &left_out);
+        let reader = live_snapshot::new_reader(engine, config, full_sync.content.peer, &left_out);
         let start = engine.begin_full_sync(reader.clone());
         if unsaved_slots() == left_out {
             break (reader, start);
@@ -139,7 +139,7 @@ fn write_live_rdb(
 
 /// Fails if the reader has found a key that the replicas cannot hold.
 pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
-    for feature in full_sync.content.missing.iter() {
+    for feature in full_sync.content.peer.missing().iter() {
         if let Some((db, key)) = reader.newer_keys[feature as usize].get() {
             let key = key[..key.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii();
             return Err(refuse(engine, &format!("the key \"{key}\" in database {db}"), feature));
@@ -152,12 +152,12 @@ pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveRea
 pub(super) fn check_catalog(engine: &Engine, full_sync: &FullSync, catalog: &Catalog) -> io::Result<()> {
     for item in catalog.indexes.items() {
         let mut needed = [Feature::Search].into_iter().chain(item.needs_redis_8().then_some(Feature::Redis8Commands));
-        if let Some(feature) = needed.find(|feature| full_sync.content.missing.contains(*feature)) {
+        if let Some(feature) = needed.find(|feature| !full_sync.content.peer.has(*feature)) {
             return Err(refuse(engine, &item.name().to_string(), feature));
         }
     }
     catalog.libraries().try_for_each(|library| match library.code.feature {
-        Some(feature) if full_sync.content.missing.contains(feature) => {
+        Some(feature) if !full_sync.content.peer.has(feature) => {
             Err(refuse(engine, &format!("the library {}", library.code.name), feature))
         }
         _ => Ok(()),

@@ -36,6 +36,7 @@ use crate::replication::slot_copy::{CopyDecoder, Frame, read_run};
 use crate::replication::stream_parser::{Reach, StreamCommand, StreamParser};
 use crate::store::DbIndex;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
+use crate::types::peer::Product;
 
 /// Log space for the effect that empties one database of a slot.
 const FLUSH_EFFECT_BYTES: usize = 64;
@@ -313,7 +314,7 @@ impl CommandRunner {
         let mut worker = Worker::detached(engine.clone(), (*engine.config.load()).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(ClientHandle::placeholder()));
-        session.origin = Origin::File { dialect: cairn_json::Dialect::Cairn };
+        session.origin = Origin::File { author: Product::Cairn };
         let executor = Executor::new(worker, Arc::new(lookup));
         CommandRunner { executor, session, replies: Vec::new() }
     }

@@ -48,7 +48,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
         key_delay: Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0)) * reader_count as u32,
     };
     // A replica without indexes cannot read the versions of removed ones.
-    let lacks_indexes = full_sync.content.missing.contains(Feature::Search);
+    let lacks_indexes = !full_sync.content.peer.has(Feature::Search);
     let mut items = catalog.items().filter(|item| !(lacks_indexes && Definitions::is_stored_form(item)));
     items.try_for_each(|code| output.send(|| slot_copy::encode_catalog_item(code)))?;
     let outcome = std::thread::scope(|scope| {

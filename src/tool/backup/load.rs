@@ -215,7 +215,7 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
         if feature.command().is_some_and(is_unknown) {
             return refuse(address);
         }
-        if Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(feature.name()) {
+        if Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(feature.row().name) {
             return refuse(&format!("a replica of {address}"));
         }
     }
@@ -231,7 +231,7 @@ fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: 
         listed => listed,
     };
     let is_kept_out =
-        Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.name());
+        Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.row().name);
     if existing.is_err() || is_kept_out {
         Err(format!("{address} or one of its replicas cannot hold {name}. See docs/search.md.").into())
     } else if old_data == OldData::Refuse && !Client::items(&existing?).is_empty() {

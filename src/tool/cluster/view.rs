@@ -8,7 +8,7 @@ use super::peer_addresses::{self, TwoAddresses};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::tool::error::ToolError;
-use crate::types::features::Feature;
+use crate::types::features::{Feature, FeatureSet};
 use crate::types::peer::Product;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -208,8 +208,8 @@ impl NodeReport {
     /// Returns an explanation with its remedy, if this node has recently refused a full sync to an older replica.
     pub fn refusal(&self) -> Option<String> {
         let name = Client::field(&self.info, "refused_replica_lacks");
-        let feature = Feature::ALL.into_iter().find(|feature| feature.name() == name)?;
-        let (data, servers) = (feature.description(), feature.servers());
+        let row = FeatureSet::DATA.iter().map(Feature::row).find(|row| row.name == name)?;
+        let (data, servers) = (row.description, row.servers);
         Some(format!(
             "It cannot hold {data}, and could take over without the later writes. Replace it by {servers}, or \
              delete the data that the server log of its primary names."

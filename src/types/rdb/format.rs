@@ -21,6 +21,7 @@
 
 use super::value::RdbValue;
 use crate::config::choices::SnapshotDialect;
+use crate::types::features::{Feature, FeatureSet};
 
 /// Newest version of Redis's RDB format that Cairn reads.
 pub const REDIS_VERSION_MAX: u32 = 15;
@@ -34,61 +35,31 @@ pub const FILE_NAMES: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the name and the version at the start of a file.
 pub const MAGIC_BYTES: usize = 9;
 
-/// Variant of the RDB format: Redis or Valkey. They differ in the version number, and in how they store hashes with
-/// expiring fields. The older variants differ only in the writing of streams: see `store/listpack/disputed.rs`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RdbDialect {
-    #[default]
-    Redis,
-    /// Redis before 8.8, and Valkey before 9.0.
-    OlderRedis,
-    /// Valkey 9.1 and later.
-    Valkey,
-    /// Valkey 9.0.
-    OlderValkey,
+/// Returns the peer that a value of `rdb-dialect` names, or `None` for `auto`.
+pub fn chosen_peer(choice: SnapshotDialect) -> Option<FeatureSet> {
+    match choice {
+        SnapshotDialect::Auto => None,
+        SnapshotDialect::Redis => Some(FeatureSet::REDIS_FORMAT),
+        SnapshotDialect::OlderRedis => Some(FeatureSet::REDIS_FORMAT.with(Feature::ShortLengths, false)),
+        SnapshotDialect::Valkey => Some(FeatureSet::VALKEY_FORMAT),
+        SnapshotDialect::OlderValkey => Some(FeatureSet::VALKEY_FORMAT.with(Feature::ShortLengths, false)),
+    }
 }
 
-impl RdbDialect {
-    /// Returns the dialect for a value of `rdb-dialect`, or `None` for `auto`.
-    pub fn chosen_by(choice: SnapshotDialect) -> Option<RdbDialect> {
-        match choice {
-            SnapshotDialect::Auto => None,
-            SnapshotDialect::Redis => Some(RdbDialect::Redis),
-            SnapshotDialect::OlderRedis => Some(RdbDialect::OlderRedis),
-            SnapshotDialect::Valkey => Some(RdbDialect::Valkey),
-            SnapshotDialect::OlderValkey => Some(RdbDialect::OlderValkey),
-        }
-    }
+/// Returns the start of a file for this peer: a name and the version.
+pub fn magic_for(peer: FeatureSet) -> &'static [u8; MAGIC_BYTES] {
+    if peer.has(Feature::ValkeyRdb) { b"VALKEY080" } else { b"REDIS0010" }
+}
 
-    pub fn is_valkey(self) -> bool {
-        matches!(self, RdbDialect::Valkey | RdbDialect::OlderValkey)
-    }
+/// Returns the version that Cairn writes for this peer. Redis 7.0 and Valkey 9.0 can read it.
+pub fn version_for(peer: FeatureSet) -> u16 {
+    if peer.has(Feature::ValkeyRdb) { 80 } else { 10 }
+}
 
-    /// Returns true if the reader expects the long form of disputed lengths.
-    pub fn is_older(self) -> bool {
-        matches!(self, RdbDialect::OlderRedis | RdbDialect::OlderValkey)
-    }
-
-    /// Returns the start of a file: the name of the dialect and the version.
-    pub fn magic(self) -> &'static [u8; MAGIC_BYTES] {
-        if self.is_valkey() { b"VALKEY080" } else { b"REDIS0010" }
-    }
-
-    /// Returns the version that Cairn writes. Redis 7.0 and Valkey 9.0 can read it.
-    pub fn version(self) -> u16 {
-        if self.is_valkey() { 80 } else { 10 }
-    }
-
-    /// Returns the dialect that has this version, or `None` if the version is unknown and `accepts_any` is false.
-    pub fn of_version(version: u32, accepts_any: bool) -> Option<RdbDialect> {
-        match version {
-            0..=REDIS_VERSION_MAX => Some(RdbDialect::Redis),
-            VALKEY_VERSION_MIN..=VALKEY_VERSION_MAX => Some(RdbDialect::Valkey),
-            _ => {
-                accepts_any.then_some(if version < VALKEY_VERSION_MIN { RdbDialect::Redis } else { RdbDialect::Valkey })
-            }
-        }
-    }
+/// Returns the peer that writes this version, or `None` if the version is unknown and `accepts_any` is false.
+pub fn peer_of_version(version: u32, accepts_any: bool) -> Option<FeatureSet> {
+    let is_known = matches!(version, 0..=REDIS_VERSION_MAX | VALKEY_VERSION_MIN..=VALKEY_VERSION_MAX);
+    (is_known || accepts_any).then(|| FeatureSet::REDIS_FORMAT.with(Feature::ValkeyRdb, version >= VALKEY_VERSION_MIN))
 }
 
 /// Oldest version with a checksum at the end.

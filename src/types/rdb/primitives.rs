@@ -16,10 +16,10 @@ use std::io::{self, Read, Write};
 
 use super::checksum_reader::{ChecksumReader, LATER_RESERVE_BYTES_MAX, RESERVE_BYTES_MAX};
 use super::error::{RdbError, RdbFault};
-use super::format::RdbDialect;
 use crate::base::lzf;
 use crate::base::number::{DecimalText, parse_i64};
 use crate::store::listpack::disputed;
+use crate::types::features::FeatureSet;
 
 const LENGTH_14_BITS: u8 = 0b01 << 6;
 const LENGTH_32_BITS: u8 = 0x80;
@@ -196,8 +196,8 @@ impl<R: Read> ChecksumReader<R> {
 /// Writes lengths and strings.
 pub struct RdbEncoder<W> {
     pub out: W,
-    /// Determines the format of values. [`RdbEncoder::new`] sets the default.
-    pub dialect: RdbDialect,
+    /// The features of the reader determine the format of values. [`RdbEncoder::new`] sets the default.
+    pub peer: FeatureSet,
     /// Whether to compress strings if this saves space.
     is_compressing: bool,
     compression_buffer: Vec<u8>,
@@ -207,7 +207,7 @@ impl<W: Write> RdbEncoder<W> {
     pub fn new(to: W, compressing: bool) -> RdbEncoder<W> {
         RdbEncoder {
             out: to,
-            dialect: RdbDialect::default(),
+            peer: FeatureSet::REDIS_FORMAT,
             is_compressing: compressing,
             compression_buffer: Vec::new(),
         }

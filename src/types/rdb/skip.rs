@@ -5,10 +5,10 @@
 
 use std::io::Read;
 
+use crate::types::features::{Feature, FeatureSet};
 use crate::types::hash_templates::{ID_AND_STRINGS, NAMES_AND_LISTPACK};
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::RdbError;
-use crate::types::rdb::format::RdbDialect;
 use crate::types::rdb::value::{ValueBuffer, has_redis_format};
 use crate::types::stream::rdb as stream;
 use crate::types::string::STRING;
@@ -44,7 +44,7 @@ const COUNTERS: Part = Sequence(&[Length; 8]);
 const PRODUCERS: Part =
     Sequence(&[Length, Length, Repeat(&[String, Repeat(&[String, Length, Length])]), Length, Length]);
 
-fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
+fn parts_of(type_byte: u8, peer: FeatureSet) -> Option<&'static [Part]> {
     Some(match type_byte {
         STRING | list::ZIPLIST | set::INTSET | set::LISTPACK | zset::ZIPLIST | zset::LISTPACK => &[String],
         hash::ZIPMAP | hash::ZIPLIST | hash::LISTPACK | hash::EXPIRING_LISTPACK_PRE_GA => &[String],
@@ -53,7 +53,7 @@ fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
         zset::TEXT_SCORES => &[Repeat(&[String, TextScore])],
         zset::PAIRS => &[Repeat(&[String, Bytes(8)])],
         hash::PAIRS => &[Repeat(&[String, String])],
-        hash::EXPIRING_PRE_GA if dialect.is_valkey() => &[Repeat(&[String, String, Bytes(8)])],
+        hash::EXPIRING_PRE_GA if peer.has(Feature::ValkeyRdb) => &[Repeat(&[String, String, Bytes(8)])],
         hash::EXPIRING_PRE_GA => &[Repeat(&[Length, String, String])],
         hash::EXPIRING => &[Bytes(8), Repeat(&[Length, String, String])],
         hash::EXPIRING_LISTPACK => &[Bytes(8), String],
@@ -70,9 +70,9 @@ fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
 /// Skips a value. Returns false, and reads nothing, if the type is not supported.
 pub fn skip<R: Read>(source: &mut ChecksumReader<R>, type_byte: u8, buffer: &ValueBuffer) -> Result<bool, RdbError> {
     match type_byte {
-        _ if !has_redis_format(type_byte, buffer.dialect) => Ok(false),
+        _ if !has_redis_format(type_byte, buffer.peer) => Ok(false),
         NAMES_AND_LISTPACK..=ID_AND_STRINGS => buffer.hash_templates.skip_hash(source, type_byte).map(|()| true),
-        _ => parts_of(type_byte, buffer.dialect).map_or(Ok(false), |parts| skip_parts(source, parts).map(|()| true)),
+        _ => parts_of(type_byte, buffer.peer).map_or(Ok(false), |parts| skip_parts(source, parts).map(|()| true)),
     }
 }
 
@@ -102,9 +102,10 @@ mod tests {
     fn exactly_the_types_that_can_be_read_can_be_skipped() {
         // `module_data` skips the values of modules.
         let type_bytes = (0..=255).filter(|byte| *byte != module_data::VALUE);
-        for (type_byte, dialect) in type_bytes.flat_map(|byte| [(byte, RdbDialect::Redis), (byte, RdbDialect::Valkey)])
+        for (type_byte, peer) in
+            type_bytes.flat_map(|byte| [(byte, FeatureSet::REDIS_FORMAT), (byte, FeatureSet::VALKEY_FORMAT)])
         {
-            let mut buffer = ValueBuffer { dialect, ..ValueBuffer::default() };
+            let mut buffer = ValueBuffer { peer, ..ValueBuffer::default() };
             let can_be_skipped = skip(&mut ChecksumReader::from_bytes(b"", 0), type_byte, &buffer).is_err();
             let error = read(&mut ChecksumReader::from_bytes(b"", 0), type_byte, b"", 0, &mut buffer);
             let can_be_read = matches!(error, Err(RdbError { fault: RdbFault::Truncated, .. }));

@@ -4,13 +4,14 @@ use std::io::{self, Read, Write};
 
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
-use super::format::RdbDialect;
+use super::format::version_for;
 use super::module_data;
 use super::primitives::RdbEncoder;
 pub(crate) use super::skip::skip;
 use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::{CollectionValue, EntryRef, ValueType};
+use crate::types::features::{Feature, FeatureSet};
 use crate::types::hash_templates::HashTemplates;
 use crate::types::kind::with_kind;
 use crate::types::stream::{self, ActiveTimes};
@@ -74,10 +75,10 @@ pub enum RdbValue<'a> {
 
 impl RdbValue<'_> {
     /// Returns the type byte for writing the value.
-    pub(crate) fn type_byte(&self, dialect: RdbDialect) -> u8 {
+    pub(crate) fn type_byte(&self, peer: FeatureSet) -> u8 {
         match self {
             RdbValue::String(_) | RdbValue::LongString(_) => STRING,
-            RdbValue::Stored(entry) => with_kind!(entry.value_type(), Kind => Kind::rdb_type(*entry, dialect)),
+            RdbValue::Stored(entry) => with_kind!(entry.value_type(), Kind => Kind::rdb_type(*entry, peer)),
             RdbValue::Decoded(_) => unreachable!("decoded values are never written"),
         }
     }
@@ -89,8 +90,8 @@ pub struct ValueBuffer {
     pub(in crate::types) bytes: Vec<u8>,
     /// Limits that determine the encoding of collections.
     pub(in crate::types) limits: EncodingLimits,
-    /// Dialect of the file or payload.
-    pub(crate) dialect: RdbDialect,
+    /// The features of the server that has written the file or payload.
+    pub(crate) peer: FeatureSet,
     pub(crate) active_times: ActiveTimes,
     pub(crate) hash_templates: HashTemplates,
     /// Limit for the memory of a sketch, in bytes.
@@ -103,16 +104,16 @@ impl ValueBuffer {
     }
 }
 
-/// Returns the name of a type byte, or `None` if the dialect does not have this type.
-pub(crate) fn type_name(type_byte: u8, dialect: RdbDialect) -> Option<&'static str> {
-    let names = if has_redis_format(type_byte, dialect) { TYPE_NAMES } else { VALKEY_TYPE_NAMES };
+/// Returns the name of a type byte, or `None` if the format of the peer does not have this type.
+pub(crate) fn type_name(type_byte: u8, peer: FeatureSet) -> Option<&'static str> {
+    let names = if has_redis_format(type_byte, peer) { TYPE_NAMES } else { VALKEY_TYPE_NAMES };
     names.iter().find(|(byte, _)| *byte == type_byte).map(|(_, name)| *name)
 }
 
 /// Returns true if the type byte means the same type as in Redis. Cairn writes its newer streams and its arrays in both
-/// dialects.
-pub(super) fn has_redis_format(type_byte: u8, dialect: RdbDialect) -> bool {
-    !dialect.is_valkey()
+/// formats.
+pub(super) fn has_redis_format(type_byte: u8, peer: FeatureSet) -> bool {
+    !peer.has(Feature::ValkeyRdb)
         || matches!(type_byte, STRING..=hash::EXPIRING_PRE_GA | stream::rdb::LISTPACKS_4..=array::ELEMENTS)
 }
 
@@ -133,11 +134,11 @@ pub(crate) fn read<'a, R: Read>(
         module_data::VALUE => RdbFormat::Module(source.read_length()?),
         _ => RdbFormat::Builtin(type_byte),
     };
-    let dialect = buffer.dialect;
-    let read = if has_redis_format(type_byte, dialect) { read_format(source, format, buffer) } else { None };
+    let peer = buffer.peer;
+    let read = if has_redis_format(type_byte, peer) { read_format(source, format, buffer) } else { None };
     read.unwrap_or_else(|| {
         let key = key.to_vec();
-        let fault = match (format, type_name(type_byte, dialect)) {
+        let fault = match (format, type_name(type_byte, peer)) {
             (RdbFormat::Module(id), _) => RdbFault::UnsupportedType { name: module_data::name(id), key },
             (_, Some(name)) => RdbFault::UnsupportedType { name: name.into(), key },
             (_, None) => RdbFault::UnknownType { type_byte, key },
@@ -208,7 +209,7 @@ pub(crate) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>)
         RdbValue::String(bytes) => encoder.write_string(bytes),
         RdbValue::LongString(bytes) => encoder.write_string(bytes),
         RdbValue::Stored(entry) => {
-            let (mut outcome, form) = (Ok(()), Form::Rdb(encoder.dialect));
+            let (mut outcome, form) = (Ok(()), Form::Rdb(encoder.peer));
             with_kind!(entry.value_type(), Kind => Kind::for_each_part(*entry, form, |part| {
                 if outcome.is_ok() {
                     outcome = Kind::write_rdb(encoder, part);
@@ -221,17 +222,17 @@ pub(crate) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>)
 }
 
 /// Returns the payload of DUMP for a value. `rdb/payload.rs` has the format.
-pub(crate) fn encode_payload(dialect: RdbDialect, value: &RdbValue<'_>, compress: bool) -> Vec<u8> {
-    let mut encoder = RdbEncoder::new(vec![value.type_byte(dialect)], compress);
-    encoder.dialect = dialect;
+pub(crate) fn encode_payload(peer: FeatureSet, value: &RdbValue<'_>, compress: bool) -> Vec<u8> {
+    let mut encoder = RdbEncoder::new(vec![value.type_byte(peer)], compress);
+    encoder.peer = peer;
     let written = write(&mut encoder, value).and_then(|()| stream::write_active_times(&mut encoder, value));
     written.expect("writing to memory does not fail");
-    add_footer(encoder.out, dialect)
+    add_footer(encoder.out, peer)
 }
 
 /// Appends the version and the checksum.
-pub(crate) fn add_footer(mut payload: Vec<u8>, dialect: RdbDialect) -> Vec<u8> {
-    payload.extend_from_slice(&dialect.version().to_le_bytes());
+pub(crate) fn add_footer(mut payload: Vec<u8>, peer: FeatureSet) -> Vec<u8> {
+    payload.extend_from_slice(&version_for(peer).to_le_bytes());
     payload.extend_from_slice(&crc64(0, &payload).to_le_bytes());
     payload
 }
@@ -287,7 +288,7 @@ mod tests {
             let mut source = ChecksumReader::from_bytes(bytes, 100);
             let mut buffer = ValueBuffer::default();
             let read = read(&mut source, type_byte, b"k\n", 7, &mut buffer).map_err(|error| error.to_string());
-            match (type_byte, type_name(type_byte, RdbDialect::Redis)) {
+            match (type_byte, type_name(type_byte, FeatureSet::REDIS_FORMAT)) {
                 (STRING, _) => assert_eq!(read, Ok(RdbValue::String(b"x"))),
                 (6 | 7 | 33..=36, Some(name)) => {
                     let name = if type_byte == module_data::VALUE { "AAAAAAAAA" } else { name };

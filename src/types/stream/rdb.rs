@@ -38,6 +38,7 @@ use crate::store::listpack::disputed;
 use crate::store::stream::{
     COUNT_MAX, ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
 };
+use crate::types::features::Feature;
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::{RdbError, RdbFault};
 use crate::types::rdb::format::opcode;
@@ -282,7 +283,7 @@ fn read_trailing_field<R: Read>(source: &mut ChecksumReader<R>) -> Option<Vec<u8
 pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {
     encoder.write_string(&base.to_bytes())?;
     let mut framed = block.framed();
-    if encoder.dialect.is_older() {
+    if !encoder.peer.has(Feature::ShortLengths) {
         disputed::lengthen(&mut framed);
     }
     encoder.write_string(&framed)

@@ -10,6 +10,7 @@ const MAGIC: &[u8; 8] = b"CAIRNREP";
 const VERSION: u32 = 2;
 /// Encodes `synced_records: None`.
 const NOT_SYNCED: u64 = u64::MAX;
+const FURTHER_FEATURE_BYTES: usize = size_of::<u64>() - 2;
 const CHECKSUM_AT: usize = HEADER_BYTES - 4;
 
 /// The numbers that give the length of the file.
@@ -47,14 +48,14 @@ pub struct StreamHeader {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewerWrites {
     /// The features that these writes use, as bits of `types/features.rs`.
-    pub features: u16,
+    pub features: u64,
     /// No such write begins at this offset or later.
     pub end_offset: u64,
 }
 
 impl NewerWrites {
     /// Adds features. If there are any, the end offset becomes unlimited, because more such writes can follow.
-    pub fn with(self, features: u16) -> NewerWrites {
+    pub fn with(self, features: u64) -> NewerWrites {
         if features == 0 { self } else { NewerWrites { features: self.features | features, end_offset: u64::MAX } }
     }
 }
@@ -73,18 +74,17 @@ impl StreamHeader {
         put_text(&mut bytes, &self.ids);
         bytes.put_u64_le(self.salt);
         bytes.put_u64_le(self.catalog_digest);
-        // The high byte comes last. Earlier releases leave it 0.
-        let [low, high] = self.newer_writes.features.to_le_bytes();
-        bytes.put_u8(low);
+        // The features are in three places, so that the files of earlier releases have zeros for the later features.
+        let [first, second, further @ ..] = self.newer_writes.features.to_le_bytes();
+        bytes.put_u8(first);
         bytes.put_u64_le(self.newer_writes.end_offset);
-        bytes.put_u8(high);
+        bytes.put_u8(second);
         assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
-        if let Some(words) = &self.write_defaults {
-            bytes.put_u16_le(1 + words.len() as u16);
-            words.iter().for_each(|word| put_text(&mut bytes, word));
-            if bytes.len() > CHECKSUM_AT {
-                return Err(io::Error::other("the ts-compaction-policy of the primary is too long"));
-            }
+        bytes.put_u16_le(self.write_defaults.as_ref().map_or(0, |words| 1 + words.len() as u16));
+        self.write_defaults.iter().flatten().for_each(|word| put_text(&mut bytes, word));
+        bytes.put_slice(&further);
+        if bytes.len() > CHECKSUM_AT {
+            return Err(io::Error::other("the ts-compaction-policy of the primary is too long"));
         }
         bytes.resize(CHECKSUM_AT, 0);
         bytes.put_u32_le(crc32fast::hash(&bytes));
@@ -108,12 +108,16 @@ impl StreamHeader {
         let blocks = Some(rest.get_u32_le()).filter(|blocks| *blocks > 0)?;
         let (boot_id, ids) = (get_text(&mut rest)?, get_text(&mut rest)?);
         let (salt, catalog_digest) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
-        let (low, end_offset, high) = (rest.try_get_u8().ok()?, rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
-        let newer_writes = NewerWrites { features: u16::from_le_bytes([low, high]), end_offset };
+        let (first, end_offset, second) =
+            (rest.try_get_u8().ok()?, rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
         let write_defaults = match rest.try_get_u16_le().ok()?.checked_sub(1) {
             Some(count) => Some((0..count).map(|_| get_text(&mut rest)).collect::<Option<_>>()?),
             None => None,
         };
+        // In a file of an earlier release, the write defaults can leave no room for further features.
+        let further = rest.try_get_uint_le(FURTHER_FEATURE_BYTES).unwrap_or(0);
+        let features = further << 16 | u64::from(u16::from_le_bytes([first, second]));
+        let newer_writes = NewerWrites { features, end_offset };
         Some((
             StreamHeader {
                 blocks,
@@ -161,6 +165,18 @@ mod tests {
             let header = header_with(words);
             let bytes = header.encode(1).unwrap();
             assert_eq!(&bytes[74..74 + expected.len()], expected);
+            assert_eq!(StreamHeader::decode(&bytes.try_into().unwrap()).unwrap().0, header);
+        }
+    }
+
+    #[test]
+    fn the_first_16_features_keep_their_places() {
+        let newer_writes = NewerWrites { features: 0x0807_0605_0403_0201, end_offset: 9 };
+        for (words, encoded) in [(None, &b"\0\0"[..]), (Some(&["a"][..]), b"\x02\0\x01\0a")] {
+            let header = StreamHeader { newer_writes, ..header_with(words) };
+            let bytes = header.encode(1).unwrap();
+            let expected = [&[1, 9, 0, 0, 0, 0, 0, 0, 0, 2], encoded, &[3, 4, 5, 6, 7, 8, 0]].concat();
+            assert_eq!(bytes[64..64 + expected.len()], expected);
             assert_eq!(StreamHeader::decode(&bytes.try_into().unwrap()).unwrap().0, header);
         }
     }

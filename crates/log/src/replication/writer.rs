@@ -100,7 +100,7 @@ impl StreamWriter {
         self.write_header()
     }
 
-    pub fn add_features(&mut self, features: u16) -> io::Result<()> {
+    pub fn add_features(&mut self, features: u64) -> io::Result<()> {
         self.header.newer_writes = self.header.newer_writes.with(features);
         self.write_header()
     }

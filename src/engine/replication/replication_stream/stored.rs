@@ -156,7 +156,7 @@ impl ReplicationStream {
 
     /// Adds these features to the header of the stored stream. See [`replication::NewerWrites`].
     #[cold]
-    pub fn store_features(&self, features: u16) {
+    pub fn store_features(&self, features: u64) {
         self.change(|state| state.with_writer(|writer| writer.add_features(features)));
     }
 
