@@ -13,8 +13,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_search::{Decoder, Encoder};
-
 use super::NodeId;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
@@ -46,9 +44,9 @@ pub struct Assignment {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remainder {
     /// The slots that need another answer.
-    slots: SlotSet,
+    pub slots: SlotSet,
     /// For the split slots that move key by key, the node to ask next.
-    targets: BTreeMap<SlotId, NodeId>,
+    pub targets: BTreeMap<SlotId, NodeId>,
     /// The keys in split slots that this answer has counted.
     pub counted_keys: BTreeSet<Vec<u8>>,
 }
@@ -129,58 +127,5 @@ impl Coverage {
     /// Forgets the migration targets of these slots, so the next round asks their owners.
     pub fn on_failure(&mut self, asked: &Assignment) {
         self.0.targets.retain(|slot, _| !asked.slots.contains(*slot));
-    }
-}
-
-// ---- messages -----------------------------------------------------------------------------------------------------
-
-fn encode_slots(encoder: &mut Encoder, slots: &SlotSet) {
-    let mut bitmap = Vec::new();
-    if !slots.is_empty() {
-        slots.write_to(&mut bitmap);
-    }
-    encoder.bytes(&bitmap);
-}
-
-fn decode_slots(decoder: &mut Decoder<'_>) -> Option<SlotSet> {
-    match decoder.bytes()? {
-        [] => Some(SlotSet::default()),
-        bitmap => Some(SlotSet::from_bytes(bitmap.try_into().ok()?)),
-    }
-}
-
-fn decode_keys(decoder: &mut Decoder<'_>) -> Option<BTreeSet<Vec<u8>>> {
-    decoder.list(|decoder| decoder.bytes().map(<[u8]>::to_vec))
-}
-
-impl Assignment {
-    pub fn encode(&self, encoder: &mut Encoder) {
-        encode_slots(encoder, &self.slots);
-        encode_slots(encoder, &self.imported);
-        encoder.list(&self.counted_keys, |encoder, key| encoder.bytes(key));
-    }
-
-    pub fn decode(decoder: &mut Decoder<'_>) -> Option<Assignment> {
-        let (slots, imported) = (decode_slots(decoder)?, decode_slots(decoder)?);
-        Some(Assignment { imported: imported.common(&slots), slots, counted_keys: decode_keys(decoder)? })
-    }
-}
-
-impl Remainder {
-    pub fn encode(&self, encoder: &mut Encoder) {
-        encode_slots(encoder, &self.slots);
-        encoder.list(&self.targets, |encoder, (slot, target)| {
-            encoder.number(slot.number().into());
-            encoder.bytes(target.as_bytes());
-        });
-        encoder.list(&self.counted_keys, |encoder, key| encoder.bytes(key));
-    }
-
-    pub fn decode(decoder: &mut Decoder<'_>) -> Option<Remainder> {
-        let target = |decoder: &mut Decoder<'_>| {
-            Some((SlotId::new(decoder.number()?.try_into().ok()?)?, NodeId::parse(decoder.bytes()?)?))
-        };
-        let (slots, targets) = (decode_slots(decoder)?, decoder.list(target)?);
-        Some(Remainder { slots, targets, counted_keys: decode_keys(decoder)? })
     }
 }

@@ -4,9 +4,15 @@ use super::arguments::is_word;
 use crate::engine::clients::origin::Origin;
 use crate::execution::Cx;
 use crate::execution::replication::copy_check::{before_propagation, note_failure};
-use crate::resp::ReplyError;
+use crate::resp::{ErrorClass, ReplyError};
 use crate::types::features::Feature;
 use crate::types::peer::Product;
+
+/// The error for a write of Redis or Valkey whose result there is unknown.
+pub(super) const OTHER_MEANING: ReplyError = ReplyError::of_class(
+    ErrorClass::OtherMeaning,
+    "ERR this write can have another meaning on the server that ran it first",
+);
 
 /// Returns the product that has run the command first.
 pub(super) fn author(cx: &Cx<'_>) -> Product {
@@ -34,7 +40,7 @@ pub(super) fn report(cx: &mut Cx<'_>, error: &ReplyError) {
 pub(super) fn note_other_result(cx: &mut Cx<'_>, key: &[u8]) {
     cx.engine().on_newer_write(Feature::OwnWrites);
     if cx.session.is_from_primary() && author(cx) != Product::Cairn {
-        report(cx, &cairn_json::Error::OtherMeaning.into());
+        report(cx, &OTHER_MEANING);
     }
     flag_imported_key(cx, key);
 }

@@ -42,15 +42,15 @@ section "Indexes" {
         Supported;
     /// A word with fewer bytes is indexed without its stem. A change affects an index only after FT.CREATE, FT.ALTER or
     /// a load of the data set.
-    search_min_stem_len: usize = TextSettings::default().stemmed_bytes_min, "search-min-stem-len", Integer(2, UINT_MAX),
+    search_min_stem_len: usize = 4, "search-min-stem-len", Integer(2, UINT_MAX),
         [MUTABLE], Supported;
     /// A word with fewer bytes is indexed without its phonetic code. A change affects an index only after FT.CREATE,
     /// FT.ALTER or a load of the data set.
-    search_min_phonetic_term_len: usize = TextSettings::default().sound_bytes_min, "search-min-phonetic-term-len",
+    search_min_phonetic_term_len: usize = 3, "search-min-phonetic-term-len",
         Integer(1, LONG_MAX), [MUTABLE], Supported;
     /// The distance between two strings of a JSON array, in words. A query matches across two strings only if its SLOP
     /// is about this distance or more.
-    search_multi_text_slop: u32 = TextSettings::default().array_position_gap, "search-multi-text-slop",
+    search_multi_text_slop: u32 = 100, "search-multi-text-slop",
         Integer(1, UINT_MAX), [], Supported;
     /// With `fail`, FT.SEARCH, FT.AGGREGATE and FT.HYBRID get an error while memory is above maxmemory. With the other
     /// values, they run as usual.

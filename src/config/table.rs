@@ -8,8 +8,6 @@
 
 use std::path::PathBuf;
 
-use cairn_search::TextSettings;
-
 use super::byte_string::ByteString;
 use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};

@@ -119,14 +119,6 @@ impl World {
     }
 }
 
-fn transmit<T>(encode: impl FnOnce(&mut Encoder), decode: fn(&mut Decoder<'_>) -> Option<T>) -> T {
-    let mut encoder = Encoder::default();
-    encode(&mut encoder);
-    let message = encoder.finish();
-    assert!(Decoder::read_all(&message[..message.len() - 1], decode).is_none());
-    Decoder::read_all(&message, decode).unwrap()
-}
-
 #[test]
 fn each_key_counts_once_while_slots_move() {
     let mut split_count = 0;
@@ -141,13 +133,13 @@ fn each_key_counts_once_while_slots_move() {
             for (id, asked) in coverage.assignments(&world.views[world.views.len() - 1 - age]).unwrap() {
                 world.pass_time();
                 let node = world.ids.iter().position(|other| *other == id).unwrap();
-                let (keys, remainder) = world.answer(node, &transmit(|it| asked.encode(it), Assignment::decode));
+                let (keys, remainder) = world.answer(node, &asked);
                 if world.below(5) == 0 {
                     coverage.on_failure(&asked);
                     continue;
                 }
                 split_count += remainder.counted_keys.len();
-                coverage.on_answer(&asked, transmit(|it| remainder.encode(it), Remainder::decode));
+                coverage.on_answer(&asked, remainder);
                 counted.extend(keys);
             }
             if coverage.is_complete() {

@@ -22,7 +22,7 @@ pub use set::{merge, set};
 pub use write::{arrappend, arrinsert, arrpop, arrtrim, clear, del, numincrby, nummultby, numpowby, strappend, toggle};
 
 use crate::base::number::parse_i64;
-use crate::commands::redis_copies::author;
+use crate::commands::redis_copies::{OTHER_MEANING, author};
 use crate::engine::CommandKeyspace;
 use crate::execution::Cx;
 use crate::resp::{ErrorClass, ReplyError};
@@ -43,8 +43,7 @@ const NOT_A_STRING: ReplyError =
 impl From<Error> for ReplyError {
     #[cold]
     fn from(error: Error) -> ReplyError {
-        let reply = ReplyError::Text(error.to_string().into());
-        if error == Error::OtherMeaning { reply.with_class(ErrorClass::OtherMeaning) } else { reply }
+        if error == Error::OtherMeaning { OTHER_MEANING } else { ReplyError::Text(error.to_string().into()) }
     }
 }
 

@@ -5,7 +5,7 @@ use cairn_series::{Error, Series};
 use super::links::Links;
 use super::peek;
 use crate::base::user_data;
-use crate::commands::redis_copies::{flag_imported_key, is_imported, note_other_result, report};
+use crate::commands::redis_copies::{OTHER_MEANING, flag_imported_key, is_imported, note_other_result, report};
 use crate::execution::Cx;
 use crate::resp::{ErrorClass, ReplyError};
 
@@ -26,7 +26,7 @@ pub(super) fn write_error(cx: &Cx<'_>, key: &[u8], error: Error) -> ReplyError {
         Error::NanIncrement => "the newest value is NaN",
         _ => return error.into(),
     };
-    let (meaning, key) = (cairn_json::Error::OtherMeaning, user_data::shown(key));
+    let (meaning, key) = (String::from_utf8_lossy(OTHER_MEANING.bytes()).into_owned(), user_data::shown(key));
     ReplyError::Text(format!("{meaning}. For the key \"{key}\" on this server, {reason}").into())
         .with_class(ErrorClass::OtherMeaning)
 }

@@ -1,7 +1,12 @@
 //! The question and the answer of FT._SHARD QUERY.
 
+use std::collections::BTreeSet;
+
 use cairn_search::{Decoder, Encoder, Version, Warnings};
 
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::cluster::NodeId;
 use crate::cluster::coverage::{Assignment, Remainder};
 use crate::commands::search::call::Call;
 use crate::commands::search::series::SeriesSubject;
@@ -76,7 +81,7 @@ impl Question {
         let mut encoder = Encoder::default();
         encoder.number(FORMAT);
         self.subject.encode(&mut encoder);
-        self.assignment.encode(&mut encoder);
+        encode_assignment(&mut encoder, &self.assignment);
         encoder.number((call.protocol == Protocol::Resp3).into());
         encoder.list(&call.key_patterns, |encoder, patterns| encoder.list(patterns, |encoder, it| encoder.bytes(it)));
         let settings = call.settings;
@@ -100,7 +105,7 @@ impl Question {
     pub fn decode(message: &[u8], call: &mut Call) -> Option<Question> {
         Decoder::read_all(message, |decoder| {
             decoder.number().filter(|format| *format == FORMAT)?;
-            let (subject, assignment) = (Subject::decode(decoder)?, Assignment::decode(decoder)?);
+            let (subject, assignment) = (Subject::decode(decoder)?, decode_assignment(decoder)?);
             call.protocol = if decoder.number()? == 1 { Protocol::Resp3 } else { Protocol::Resp2 };
             let mut patterns: Vec<_> = decoder.list(|decoder| decoder.list(|it| it.bytes().map(<[u8]>::to_vec)))?;
             call.key_patterns = patterns.pop();
@@ -140,7 +145,7 @@ impl ShardAnswer {
         match self {
             ShardAnswer::Part { remainder, bytes, warnings } => {
                 encoder.number(0);
-                remainder.encode(&mut encoder);
+                encode_remainder(&mut encoder, remainder);
                 encoder.bytes(bytes);
                 encoder.number(warnings.is_timed_out.into());
                 encoder.number(warnings.has_truncated_pattern.into());
@@ -155,7 +160,7 @@ impl ShardAnswer {
     pub fn decode(message: &[u8]) -> Option<ShardAnswer> {
         Decoder::read_all(message, |decoder| match decoder.number()? {
             0 => Some(ShardAnswer::Part {
-                remainder: Box::new(Remainder::decode(decoder)?),
+                remainder: Box::new(decode_remainder(decoder)?),
                 bytes: decoder.bytes()?.to_vec(),
                 warnings: Warnings {
                     is_timed_out: decoder.number()? == 1,
@@ -167,5 +172,81 @@ impl ShardAnswer {
             3 => Some(ShardAnswer::OtherVersion),
             _ => None,
         })
+    }
+}
+
+fn encode_slots(encoder: &mut Encoder, slots: &SlotSet) {
+    let mut bitmap = Vec::new();
+    if !slots.is_empty() {
+        slots.write_to(&mut bitmap);
+    }
+    encoder.bytes(&bitmap);
+}
+
+fn decode_slots(decoder: &mut Decoder<'_>) -> Option<SlotSet> {
+    match decoder.bytes()? {
+        [] => Some(SlotSet::default()),
+        bitmap => Some(SlotSet::from_bytes(bitmap.try_into().ok()?)),
+    }
+}
+
+fn decode_keys(decoder: &mut Decoder<'_>) -> Option<BTreeSet<Vec<u8>>> {
+    decoder.list(|decoder| decoder.bytes().map(<[u8]>::to_vec))
+}
+
+fn encode_assignment(encoder: &mut Encoder, assignment: &Assignment) {
+    encode_slots(encoder, &assignment.slots);
+    encode_slots(encoder, &assignment.imported);
+    encoder.list(&assignment.counted_keys, |encoder, key| encoder.bytes(key));
+}
+
+fn decode_assignment(decoder: &mut Decoder<'_>) -> Option<Assignment> {
+    let (slots, imported) = (decode_slots(decoder)?, decode_slots(decoder)?);
+    Some(Assignment { imported: imported.common(&slots), slots, counted_keys: decode_keys(decoder)? })
+}
+
+fn encode_remainder(encoder: &mut Encoder, remainder: &Remainder) {
+    encode_slots(encoder, &remainder.slots);
+    encoder.list(&remainder.targets, |encoder, (slot, target)| {
+        encoder.number(slot.number().into());
+        encoder.bytes(target.as_bytes());
+    });
+    encoder.list(&remainder.counted_keys, |encoder, key| encoder.bytes(key));
+}
+
+fn decode_remainder(decoder: &mut Decoder<'_>) -> Option<Remainder> {
+    let target = |decoder: &mut Decoder<'_>| {
+        Some((SlotId::new(decoder.number()?.try_into().ok()?)?, NodeId::parse(decoder.bytes()?)?))
+    };
+    let (slots, targets) = (decode_slots(decoder)?, decoder.list(target)?);
+    Some(Remainder { slots, targets, counted_keys: decode_keys(decoder)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+
+    fn transmit<T>(value: &T, encode: fn(&mut Encoder, &T), decode: fn(&mut Decoder<'_>) -> Option<T>) -> T {
+        let mut encoder = Encoder::default();
+        encode(&mut encoder, value);
+        let message = encoder.finish();
+        assert!(Decoder::read_all(&message[..message.len() - 1], decode).is_none());
+        Decoder::read_all(&message, decode).unwrap()
+    }
+
+    #[test]
+    fn random_assignments_and_remainders_arrive_unchanged() {
+        let rng = &mut Rng::from_seed(1);
+        for _ in 0..400 {
+            let slots: SlotSet = (0..rng.below(5)).map(|_| SlotId::new(rng.below(16_384) as u16).unwrap()).collect();
+            let imported: SlotSet = slots.iter().filter(|_| rng.below(2) == 0).collect();
+            let targets = imported.iter().map(|slot| (slot, NodeId::random(rng))).collect();
+            let counted_keys: BTreeSet<_> = (0..rng.below(4)).map(|at| vec![7; at as usize]).collect();
+            let remainder = Remainder { slots: slots.clone(), targets, counted_keys: counted_keys.clone() };
+            assert_eq!(transmit(&remainder, encode_remainder, decode_remainder), remainder);
+            let assignment = Assignment { slots, imported, counted_keys };
+            assert_eq!(transmit(&assignment, encode_assignment, decode_assignment), assignment);
+        }
     }
 }
