@@ -8,20 +8,19 @@ others are among the resources of the simulator of github.com/ben-manes/caffeine
 """
 
 import argparse
-import socket
 import struct
 import tempfile
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from statistics import mean
 
 from harness.row import BOTH_CORES
-from harness.server import REPLY_TIMEOUT_S, HarnessError, Program, Server, stop_all_at_exit
+from harness.server import HarnessError, Program, Server, stop_all_at_exit
 
 REDIS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
 FIRST_PORT = 21700
@@ -70,8 +69,7 @@ def replay(path: Path, servers: list[Server]) -> list[float]:
     sizes = dict(reversed(requests))
     misses = [0] * len(servers)
     with ExitStack() as stack:
-        links = [socket.create_connection(("127.0.0.1", server.port), REPLY_TIMEOUT_S) for server in servers]
-        readers = [stack.enter_context(link).makefile("rb") for link in links]
+        links = [stack.enter_context(closing(server.connect())) for server in servers]
         for server in servers:
             limit = int(server.info("memory")["used_memory"]) + int(CACHE_SHARE * sum(sizes.values()))
             server.command("CONFIG", "SET", "maxmemory", str(limit))
@@ -80,9 +78,9 @@ def replay(path: Path, servers: list[Server]) -> list[float]:
             keys = [key for key, _ in requests[first : first + BATCH_REQUESTS]]
             command = b"*4\r\n$3\r\nSET\r\n$16\r\n%016x\r\n$%d\r\n%b\r\n$2\r\nNX\r\n"
             batch = b"".join(command % (key, sizes[key], bytes(sizes[key])) for key in keys)
-            for at, (link, reader) in enumerate(zip(links, readers, strict=True)):
-                link.sendall(batch)
-                replies = [reader.readline() for _ in keys]
+            for at, link in enumerate(links):
+                link.socket.sendall(batch)
+                replies = [link.input.readline() for _ in keys]
                 if not all(reply.startswith((b"+OK", b"$-1", b"-OOM")) for reply in replies):
                     raise HarnessError(f"{servers[at].program.name} has replied {replies}")
                 # SET NX replies with null if the key exists. That is a hit.

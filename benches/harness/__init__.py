@@ -1,1 +1,6 @@
 """Modules of `make bench`."""
+
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests" / "support"))

@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
+from cairn_harness import encode
+
 from .server import HarnessError, Server
 
 # Returns a request for the members with these numbers, and the number of lines of its reply.
@@ -53,7 +55,7 @@ def _words(*words: bytes) -> bytes:
 
 
 def _request(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + _words(*words)
+    return encode(words)
 
 
 @dataclass(frozen=True)

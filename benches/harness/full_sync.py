@@ -12,6 +12,8 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from cairn_harness import encode
+
 from .background import Memory
 from .load import Load
 from .row import BOTH_CORES, Figure, Rounds, Row, Start
@@ -81,14 +83,10 @@ def send_all(server: Server, commands: Iterable[list[bytes]]) -> None:
     """Sends commands in batches. Each reply must be one line."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=SYNC_TIMEOUT_S) as link:
         replies, rest = link.makefile("rb"), iter(commands)
-        while batch := [_encode(words) for _, words in zip(range(BATCH_COMMANDS), rest, strict=False)]:
+        while batch := [encode(words) for _, words in zip(range(BATCH_COMMANDS), rest, strict=False)]:
             link.sendall(b"".join(batch))
             if any(replies.readline()[:1] not in (b"+", b":") for _ in batch):
                 raise HarnessError(f"{server.program.name} has refused a write")
-
-
-def _encode(words: list[bytes]) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
 def _one_sync(case: Case, primary: Server, replica: Server) -> tuple[float, ...]:

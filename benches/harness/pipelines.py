@@ -3,6 +3,8 @@
 import socket
 from collections.abc import Sequence
 
+from cairn_harness import encode as encode
+
 from harness import cpu
 from harness.server import Server
 
@@ -10,11 +12,6 @@ PIPELINE = 32
 END = b"+PONG\r\n"
 
 Command = Sequence[str | bytes]
-
-
-def encode(command: Command) -> bytes:
-    words = [word if isinstance(word, bytes) else word.encode() for word in command]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
 
 
 def batches(commands: Sequence[Command]) -> list[bytes]:

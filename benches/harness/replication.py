@@ -6,10 +6,12 @@ The primary has its own core. The replica shares a core with the load generator,
 import signal
 import time
 
+from cairn_harness import STOP_TIMEOUT_S
+
 from . import cpu
 from .load import Load, LoadOptions
 from .row import LOAD_CORE, SERVER_CORE, Figure, Rounds, Row, Start, Work, add_replica, follow
-from .server import STOP_TIMEOUT_S, HarnessError, Server
+from .server import HarnessError, Server
 
 # Operations in one round, by pipeline.
 OPERATIONS = {32: 3_000_000, 1: 400_000}

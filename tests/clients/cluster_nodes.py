@@ -11,8 +11,12 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
+from functools import partial
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+import cairn_harness  # noqa: E402
 
 NODES = 6
 LOOPBACK_PORT = 24600
@@ -27,6 +31,9 @@ IN_NAMESPACES = "CAIRN_TEST_IN_NAMESPACES"
 UNSHARE = ["unshare", *([] if os.geteuid() == 0 else ["--map-root-user"]), "--net", "--mount", "--pid", "--fork",
            "--kill-child", "--mount-proc"]
 PREPARE = "mount -t tmpfs tmpfs /run && ip netns add probe && ip netns delete probe"
+
+# Errors of commands count as false.
+wait_until = partial(cairn_harness.wait_until, pause_s=0.1, ignored=(RuntimeError, subprocess.TimeoutExpired))
 
 
 def run(*command, text=""):
@@ -76,10 +83,11 @@ class Node:
             # Lettuce knows a node by its hostname. It would close the connection to an IP address that it got with MOVED.
             command = ["ip", "netns", "exec", self.name, *command, "--cluster-announce-hostname", self.name,
                        "--cluster-preferred-endpoint-type", "hostname"]
-        with open(self.folder / "log", "a") as log:
-            self.process = subprocess.Popen([str(part) for part in command], stdin=subprocess.DEVNULL, stdout=log,
-                                            stderr=subprocess.STDOUT, start_new_session=True)
-        wait_until(f"{self} answers", START_TIMEOUT_S, lambda: self.call("PING") == ["PONG"])
+        started = cairn_harness.ServerProcess(command, self.port, self.folder / "log", self.address,
+                                              start_new_session=True)
+        self.process = started.process
+        started.wait_for_start(START_TIMEOUT_S)
+        started.disconnect()
         [self.id] = self.call("CLUSTER MYID")
 
     def stop(self, signal_number):
@@ -101,21 +109,6 @@ class Node:
             flags = flags.replace("myself,", "")
             view.append((name, address, flags, primary, epoch if flags == "master" else "", " ".join(slots)))
         return sorted(view)
-
-
-def wait_until(what, timeout_s, is_true):
-    """Polls until the condition holds. Errors of commands count as false."""
-    deadline = time.monotonic() + timeout_s
-    while True:
-        problem = ""
-        try:
-            if is_true():
-                return
-        except (RuntimeError, subprocess.TimeoutExpired) as error:
-            problem = f": {error}"
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not true after {timeout_s} s: {what}{problem}")
-        time.sleep(0.1)
 
 
 class Cluster:
@@ -201,7 +194,7 @@ class Cluster:
                     and all("cluster_state:ok" in node.call("CLUSTER INFO") for node in self.nodes)
                     and not any("master_link_status:down" in node.call("INFO replication") for node in self.nodes))
         try:
-            wait_until("all nodes have one view", VIEW_TIMEOUT_S, is_one_view)
+            wait_until("all nodes have one view", is_one_view, VIEW_TIMEOUT_S)
         except TimeoutError as error:
             views = {str(node): [" ".join(entry) for entry in node.view()] for node in self.nodes}
             different = [f"{name} says: {entry}" for name, view in views.items() for entry in view

@@ -32,8 +32,8 @@ class Run:
 
     def wait_for_takeover(self, victim, observer):
         """Waits until the victim has no slots any more."""
-        wait_until(f"a replica has taken over from {victim}", FAILOVER_TIMEOUT_S,
-                   lambda: victim not in self.cluster.roles(observer))
+        wait_until(f"a replica has taken over from {victim}",
+                   lambda: victim not in self.cluster.roles(observer), FAILOVER_TIMEOUT_S)
 
 
 def rolling_restart(test):
@@ -130,8 +130,8 @@ def reshard(test, choose_victim=None):
         test.event("the slots have moved")
         return
     moved = re.compile(r"^Moving slot \d+ from \S+ to ", re.MULTILINE)
-    wait_until("half of the slots have moved", FAILOVER_TIMEOUT_S * 4,
-               lambda: len(moved.findall(output.read_text())) >= RESHARDED_SLOTS // 2)
+    wait_until("half of the slots have moved",
+               lambda: len(moved.findall(output.read_text())) >= RESHARDED_SLOTS // 2, FAILOVER_TIMEOUT_S * 4)
     victim = choose_victim(source, target)
     test.event(f"kill -9 of {victim}")
     victim.stop(signal.SIGKILL)
@@ -140,8 +140,9 @@ def reshard(test, choose_victim=None):
     test.wait_for_takeover(victim, observer)
     victim.start()
     test.event(f"{victim} is back")
-    wait_until(f"all nodes know that {victim} is back", FAILOVER_TIMEOUT_S,
-               lambda: not any("fail" in entry[2] for node in test.cluster.nodes for entry in node.view()))
+    wait_until(f"all nodes know that {victim} is back",
+               lambda: not any("fail" in entry[2] for node in test.cluster.nodes for entry in node.view()),
+               FAILOVER_TIMEOUT_S)
     try:
         run("redis-cli", "--cluster", "fix", observer.where, "--cluster-yes")
     except RuntimeError as error:

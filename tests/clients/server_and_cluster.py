@@ -3,45 +3,25 @@
 Each script gets a port, and `server` or `cluster`. It stops with an error at the first wrong reply.
 """
 
-import socket
 import subprocess
 import sys
-import tempfile
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
-TIMEOUT_S = 120
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+from cairn_harness import TIMEOUT_S, Server, wait_until  # noqa: E402
 
 
-def start(stack, server, port, *options):
-    folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="cairn-clients-"))
-    command = [server, "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, *options]
-    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
-    stack.callback(process.kill)
-    for _ in range(10 * TIMEOUT_S):
-        assert process.poll() is None, f"the server on port {port} has ended"
-        with socket.socket() as link:
-            if link.connect_ex(("127.0.0.1", port)) == 0:
-                return f"127.0.0.1:{port}"
-        time.sleep(0.1)
-    sys.exit(f"the server on port {port} does not answer")
-
-
-def wait_for_cluster(port):
-    for _ in range(10 * TIMEOUT_S):
-        if b"cluster_state:ok" in subprocess.check_output(["redis-cli", "-p", str(port), "cluster", "info"]):
-            return
-        time.sleep(0.1)
-    sys.exit(f"the cluster is down on port {port}")
+def start(stack, server, port, *options, has_tls=False):
+    return stack.enter_context(Server(server, *options, port=port, has_tls=has_tls))
 
 
 def start_cluster(stack, server, ports):
     nodes = [start(stack, server, port, "--cluster-enabled", "yes") for port in ports]
-    create = ["redis-cli", "--cluster", "create", *nodes, "--cluster-yes"]
+    create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{port}" for port in ports), "--cluster-yes"]
     subprocess.run(create, check=True, timeout=TIMEOUT_S, stdout=subprocess.DEVNULL)
-    for port in ports:
-        wait_for_cluster(port)
+    wait_until("the cluster is up", lambda: all(b"cluster_state:ok" in it.client("CLUSTER", "INFO") for it in nodes))
 
 
 def run(binary, first_port, clients, without_cluster=()):

@@ -51,7 +51,7 @@ def stop_evictions(server):
     maxmemory = server.info("maxmemory")
     if server.info("evicted_keys"):
         server.run("CONFIG", "SET", "maxmemory", maxmemory * 19 // 20)
-        wait_until(lambda: server.info("used_memory") <= maxmemory * 19 // 20, "eviction")
+        wait_until("eviction", lambda: server.info("used_memory") <= maxmemory * 19 // 20)
         server.run("CONFIG", "SET", "maxmemory", maxmemory)
     return server.digest()
 
@@ -72,9 +72,9 @@ def rewrite(server):
     checkpoints = server.info("log_checkpoints")
     read_bytes, log_bytes, count = server.read_bytes(), server.log_bytes(), server.info("aof_rewrites")
     server.run("BGREWRITEAOF")
-    wait_until(lambda: server.info("aof_rewrites") > count and not server.info("aof_rewrite_in_progress"), "a rewrite")
+    wait_until("a rewrite", lambda: server.info("aof_rewrites") > count and not server.info("aof_rewrite_in_progress"))
     assert server.info("aof_last_bgrewrite_status") == "ok"
-    wait_until(lambda: server.info("log_journal_bytes") < MB, "an empty journal")
+    wait_until("an empty journal", lambda: server.info("log_journal_bytes") < MB)
     if server.info("log_checkpoints") > checkpoints + 1:
         # Another checkpoint came first, and its slot logs were the input of the rewrite.
         log_bytes += server.info("log_slot_log_bytes")
@@ -86,7 +86,7 @@ def cache(start):
     server = start(*CACHE)
     count = fill(server, 2)
     check_strings(server, count)
-    wait_until(lambda: server.info("log_checkpoints") > 0, "a checkpoint")
+    wait_until("a checkpoint", lambda: server.info("log_checkpoints") > 0)
     written = count * 256 + server.info("evicted_keys") * 56
     print(f"  the checkpoints have read {server.read_bytes() // MB} MB for {written // MB} MB of records", flush=True)
     # Each byte of the journal is read twice at most. Compaction also reads the slot logs.
@@ -208,7 +208,7 @@ def indexes(start):
     print(f"  {count} documents", flush=True)
     for end in (server.kill, server.stop):
         restart(server, end)
-        wait_until(lambda: is_indexed(server), "the index")
+        wait_until("the index", lambda: is_indexed(server))
         search(count)
 
 
@@ -218,7 +218,7 @@ def is_indexed(server):
 
 
 def wait_for_stream(primary, replica):
-    wait_until(lambda: replica.info("master_repl_offset") == primary.info("master_repl_offset"), "the stream")
+    wait_until("the stream", lambda: replica.info("master_repl_offset") == primary.info("master_repl_offset"))
 
 
 def full_sync(start):
@@ -228,7 +228,7 @@ def full_sync(start):
     replica.run("REPLICAOF", "127.0.0.1", primary.port)
     primary.load(lambda number: [("SET", f"key:{number}", value_of(number + 1, 200))], count // 4)
     digest = stop_evictions(primary)
-    wait_until(lambda: primary.run("WAIT", 1, 1000) == 1 and replica.info("master_link_status") == "up", "the sync")
+    wait_until("the sync", lambda: primary.run("WAIT", 1, 1000) == 1 and replica.info("master_link_status") == "up")
     wait_for_stream(primary, replica)
     assert replica.digest() == digest
     assert primary.info("sync_full") == 1
@@ -240,7 +240,7 @@ def paused_replica(start):
     primary, replica = start(*CACHE, "--repl-timeout", "3600"), start("--repl-timeout", "3600", is_limited=False)
     replica.run("REPLICAOF", "127.0.0.1", primary.port)
     count = fill(primary, 0.9, length=900)
-    wait_until(lambda: primary.run("WAIT", 1, 1000) == 1, "the sync")
+    wait_until("the sync", lambda: primary.run("WAIT", 1, 1000) == 1)
     replica.process.send_signal(signal.SIGSTOP)
     primary.load(lambda number: [("SET", f"key:{number}", value_of(number + 1, 900))], count * 2 // 5)
     digest = stop_evictions(primary)
@@ -255,7 +255,7 @@ def large_transaction(start):
     for options in ((), ("--appendonly", "no")):
         primary, replica = start(*options), start(*options)
         replica.run("REPLICAOF", "127.0.0.1", primary.port)
-        wait_until(lambda replica=replica: replica.info("master_link_status") == "up", "the sync")
+        wait_until("the sync", lambda replica=replica: replica.info("master_link_status") == "up")
         count = fill(primary, 0.78, length=32_000)
         wait_for_stream(primary, replica)
         primary.run("EVAL", script, 0, count // 5, "x")
@@ -274,7 +274,7 @@ def backup(start):
     server = start("--log-retention", "3600", *NO_CHECKPOINTS)
     count = fill(server, 0.6)
     earlier, moment = server.digest(), int(server.run("TIME")[0]) + 1
-    wait_until(lambda: int(server.run("TIME")[0]) > moment, "the next second")
+    wait_until("the next second", lambda: int(server.run("TIME")[0]) > moment)
     server.load(lambda number: [("SET", f"key:{number}", value_of(number + 1, 200))], count // 2)
     server.run("SAVE")
     at = ("--at", datetime.fromtimestamp(moment, UTC).isoformat())

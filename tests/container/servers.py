@@ -1,61 +1,24 @@
-"""Servers in containers, and a client for them."""
+"""Servers in containers."""
 
 import os
-import socket
 import subprocess
+import sys
 import time
+from functools import partial
+from pathlib import Path
 
 from group import Group
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+import cairn_harness  # noqa: E402
 
 MB = 1 << 20
 WAIT_SECONDS = 900
 BATCH_COMMANDS = 2000
 
-
-class ReplyError(Exception):
-    pass
-
-
-def wait_until(condition, what):
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"no success within {WAIT_SECONDS} seconds: {what}"
-        time.sleep(0.05)
-
-
-class Client:
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=WAIT_SECONDS)
-        self.replies = self.socket.makefile("rb")
-
-    def send(self, commands):
-        parts = []
-        for words in commands:
-            parts.append(b"*%d\r\n" % len(words))
-            for word in words:
-                word = word if isinstance(word, bytes) else str(word).encode()
-                parts.append(b"$%d\r\n%s\r\n" % (len(word), word))
-        self.socket.sendall(b"".join(parts))
-
-    def read(self):
-        line = self.replies.readline()
-        if not line.endswith(b"\r\n"):
-            raise ConnectionError("the server has closed the connection")
-        kind, text = line[:1], line[1:-2]
-        if kind == b"-":
-            raise ReplyError(text.decode())
-        if kind == b"$":
-            return None if text == b"-1" else self.replies.read(int(text) + 2)[:-2]
-        if kind == b"*":
-            return [self.read() for _ in range(int(text))]
-        return int(text) if kind == b":" else text
-
-    def run_all(self, commands):
-        self.send(commands)
-        return [self.read() for _ in commands]
-
-    def run(self, *words):
-        return self.run_all([words])[0]
+wait_until = partial(cairn_harness.wait_until, timeout_s=WAIT_SECONDS, pause_s=0.05)
+connect = partial(cairn_harness.Client, timeout_s=WAIT_SECONDS)
 
 
 class Server:
@@ -73,18 +36,13 @@ class Server:
         self.group = Group(self.limit_bytes) if is_limited else None
         line = [self.programs / "cairn-server", "--port", str(self.port), "--dir", self.directory, *self.options]
         began = time.monotonic()
-        with open(self.directory.with_suffix(".log"), "a") as log:
-            self.process = subprocess.Popen(line, stdout=log, preexec_fn=self.group and self.group.enter)
-        wait_until(self.is_ready, "the start")
+        log_path, enter = self.directory.with_suffix(".log"), self.group and self.group.enter
+        started = cairn_harness.ServerProcess(line, self.port, log_path, preexec_fn=enter)
+        self.process = started.process
+        started.wait_for_start(WAIT_SECONDS)
+        started.disconnect()
+        self.client = connect(self.port)
         return time.monotonic() - began
-
-    def is_ready(self):
-        assert self.process.poll() is None, f"the server has ended with status {self.process.returncode}"
-        try:
-            self.client = Client(self.port)
-            return self.info("loading") == 0
-        except ConnectionError:
-            return False
 
     def stop(self):
         self.client.send([["SHUTDOWN"]])
@@ -133,12 +91,12 @@ class Server:
         return self.client.run(*words)
 
     def info(self, name):
-        text = self.run("INFO", "everything").decode().split(f"\r\n{name}:")[1].split("\r\n")[0]
+        text = self.client.info(name, "everything")
         return int(text) if text.isdigit() else text
 
     def load(self, commands, count):
         """Runs `commands(number)` for each number below `count`. Several connections write, so several lanes do."""
-        clients = [Client(self.port) for _ in range(4)]
+        clients = [connect(self.port) for _ in range(4)]
         for turn, first in enumerate(range(0, count, BATCH_COMMANDS)):
             numbers = range(first, min(first + BATCH_COMMANDS, count))
             clients[turn % len(clients)].run_all([words for number in numbers for words in commands(number)])

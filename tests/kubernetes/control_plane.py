@@ -8,9 +8,15 @@ import os
 import secrets
 import ssl
 import subprocess
-import time
+import sys
 import urllib.error
 import urllib.request
+from functools import partial
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+import cairn_harness  # noqa: E402
 
 BRIDGE_ADDRESS = "10.88.255.1"
 API = "https://127.0.0.1:6443"
@@ -35,17 +41,8 @@ def run(*command, text=None):
     return result.stdout
 
 
-def wait_until(what, is_true, timeout_s=120):
-    """Polls until the condition holds. A failed command or connection counts as false."""
-    deadline, problem = time.monotonic() + timeout_s, ""
-    while time.monotonic() < deadline:
-        try:
-            if is_true():
-                return
-        except (CommandError, OSError) as error:
-            problem = f": {error}"
-        time.sleep(0.3)
-    raise TimeoutError(f"not true after {timeout_s} s: {what}{problem}")
+# A failed command or connection counts as false.
+wait_until = partial(cairn_harness.wait_until, pause_s=0.3, ignored=(CommandError, OSError))
 
 
 class ControlPlane:

@@ -1,46 +1,33 @@
 """Clients that write all the time, and later read each write that was acknowledged."""
 
 import binascii
-import socket
+import sys
 import threading
 import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+import cairn_harness  # noqa: E402
+from cairn_harness import ReplyError  # noqa: E402
 
 PORT = 6379
 WRITERS = 3
 KEYS_PER_CHECK = 500
 
 
-class ReplyError(Exception):
-    pass
+def connect(host, password, tls):
+    connection = cairn_harness.Client(PORT, host=host, timeout_s=8, connect_timeout_s=1, tls=tls, decodes=True)
+    if password:
+        connection.run("AUTH", password)
+    return connection
 
 
-class Connection:
-    def __init__(self, host, password, tls):
-        self.socket = socket.create_connection((host, PORT), timeout=1)
-        self.socket.settimeout(8)
-        if tls:
-            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
-        self.replies = self.socket.makefile("rb")
-        if password and isinstance(reply := self.run_all([("AUTH", password)])[0], ReplyError):
-            raise reply
-
-    def run_all(self, commands):
-        """Returns the replies. An error reply is a `ReplyError`."""
-        def encode(words):
-            return f"*{len(words)}\r\n" + "".join(f"${len(word.encode())}\r\n{word}\r\n" for word in words)
-        self.socket.sendall("".join(map(encode, commands)).encode())
-        return [self.read() for _ in commands]
-
-    def read(self):
-        line = self.replies.readline().decode()
-        if not line.endswith("\r\n"):
-            raise ConnectionError("the connection was closed")
-        kind, text = line[0], line[1:-2]
-        if kind == "$":
-            return None if text == "-1" else self.replies.read(int(text) + 2)[:-2].decode()
-        if kind == "*":
-            return [self.read() for _ in range(int(text))]
-        return {"+": str, ":": int, "-": ReplyError}[kind](text)
+def reply_or_error(connection):
+    try:
+        return connection.read_value()
+    except ReplyError as error:
+        return error
 
 
 class Client:
@@ -51,8 +38,9 @@ class Client:
         self.connections, self.owners = {}, {}
 
     def run_on(self, host, commands):
-        connection = self.connections.pop(host, None) or Connection(host, self.password, self.tls)
-        replies = connection.run_all(commands)
+        connection = self.connections.pop(host, None) or connect(host, self.password, self.tls)
+        connection.send(commands)
+        replies = [reply_or_error(connection) for _ in commands]
         self.connections[host] = connection
         return replies
 

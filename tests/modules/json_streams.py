@@ -71,7 +71,7 @@ def follow(replica, primary):
 
 
 def wait_for_offset(replica, offset):
-    wait_until("the replica has the write", lambda: int(replica.client.info("slave_repl_offset")) >= offset, 0.0002)
+    wait_until("the write arrives", lambda: int(replica.client.info("slave_repl_offset")) >= offset, pause_s=0.0002)
 
 
 def compare(peer, cairns, commands, counts):

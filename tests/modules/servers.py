@@ -1,125 +1,18 @@
-"""Servers on the loopback address, and a client that keeps the bytes of each reply."""
+"""Servers of Redis and Valkey with their modules, and the steps that several scripts take with servers."""
 
 import shutil
-import socket
 import subprocess
-import tempfile
-import time
+import sys
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+
+from cairn_harness import Client as Client  # noqa: E402
+from cairn_harness import ReplyError as ReplyError  # noqa: E402
+from cairn_harness import Server, wait_until  # noqa: E402
 
 PEERS = Path(__file__).resolve().parents[1] / "clients" / ".work"
 REDIS = PEERS / "redis8" / "bin" / "redis-server"
-TIMEOUT_S = 120
-
-
-def wait_until(what, condition, pause_s=0.02):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timeout: {what}"
-        time.sleep(pause_s)
-
-
-class Client:
-    def __init__(self, port, protocol=2):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S)
-        self.input = self.socket.makefile("rb")
-        if protocol == 3:
-            self.raw("HELLO", 3)
-
-    def raw(self, *words):
-        """Returns the bytes of the reply."""
-        words = [
-            word if isinstance(word, bytes) else str(word).encode() for word in words
-        ]
-        self.socket.sendall(
-            b"*%d\r\n" % len(words)
-            + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-        )
-        return self.read()
-
-    def read(self):
-        line = self.input.readline()
-        if not line:
-            raise ConnectionError("the server has closed the connection")
-        kind = line[:1]
-        count = int(line[1:]) if kind in b"$=*~%" else -1
-        if kind in b"$=" and count >= 0:
-            return line + self.input.read(count + 2)
-        return line + b"".join(
-            self.read() for _ in range(2 * count if kind == b"%" else count)
-        )
-
-    def __call__(self, *words):
-        """Returns the content of a reply that is no array, or None for null. Fails after an error."""
-        reply = self.raw(*words)
-        assert not reply.startswith(b"-"), (words[:3], reply)
-        if reply.startswith(b"$"):
-            return None if reply == b"$-1\r\n" else reply[reply.index(b"\n") + 1 : -2]
-        return reply[1:-2]
-
-    def info(self, field):
-        return dict(
-            line.partition(":")[::2] for line in self("INFO").decode().splitlines()
-        ).get(field)
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
-
-
-class Server:
-    """A server in a new directory. `prepare` can put files into this directory before the start."""
-
-    def __init__(self, binary, *options, prepare=None, is_node=False):
-        self.temporary = tempfile.TemporaryDirectory(prefix="cairn-modules-")
-        self.folder = Path(self.temporary.name)
-        if prepare:
-            prepare(self.folder)
-        self.port = free_port()
-        if is_node:
-            options = (
-                *options,
-                "--cluster-enabled",
-                "yes",
-                "--cluster-port",
-                free_port(),
-            )
-        common = [
-            "--port",
-            self.port,
-            "--bind",
-            "127.0.0.1",
-            "--dir",
-            self.folder,
-            "--logfile",
-            self.folder / "log",
-        ]
-        self.process = subprocess.Popen(
-            [str(word) for word in (binary, *common, *options)],
-            stderr=subprocess.DEVNULL,
-        )
-
-    def __enter__(self):
-        wait_until("the server answers", self.is_ready)
-        self.client = Client(self.port)
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        self.temporary.cleanup()
-
-    def is_ready(self):
-        assert self.process.poll() is None, self.log()
-        try:
-            return Client(self.port).raw("DBSIZE").startswith(b":")
-        except OSError:
-            return False
-
-    def log(self):
-        return (self.folder / "log").read_text()
 
 
 def copy_log(cairn, log, after_compaction=lambda: None):

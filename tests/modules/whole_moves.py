@@ -16,7 +16,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from series_commands import is_same
-from servers import REDIS, Client, Server, export_file, follow, wait_until
+from servers import REDIS, Client, ReplyError, Server, export_file, follow, wait_until
 
 MODULES = ("redisbloom.so", "redisearch.so", "rejson.so", "redistimeseries.so")
 INDEXES = """FT.CREATE hashes PREFIX 1 hash: SCHEMA n NUMERIC SORTABLE name TEXT
@@ -82,7 +82,7 @@ class Data:
             try:
                 while not is_done.wait(0.01):
                     self.write(client)
-            except AssertionError as failure:
+            except (AssertionError, ReplyError) as failure:
                 failures.append(failure)
 
         thread = Thread(target=run)
