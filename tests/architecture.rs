@@ -2,6 +2,7 @@
 //! - A layer imports only itself and lower layers.
 //! - Only the layer `base` reads the clock and random numbers of the operating system.
 //! - Only the files in [`UNSAFE_FILES`] have unsafe code, and a comment says why each block is sound.
+//! - Only the files in [`SYNCING_FILES`] rename and sync files.
 //! - Every file begins with a head comment, and no file is too long.
 
 use std::fs;
@@ -78,6 +79,50 @@ const UNSAFE_FILES: &[&str] = &[
     "server/title.rs",
 ];
 
+/// Calls that rename or sync a file or a directory.
+const RENAMES_AND_SYNCS: &[&str] = &[
+    ".rename(",
+    "::rename",
+    "renameat",
+    ".sync(",
+    "::sync(",
+    "sync_all",
+    "sync_data",
+    "sync_directory",
+    "sync_name",
+    "::fsync(",
+    "fdatasync",
+    "syncfs",
+];
+
+/// Files that may rename and sync. All others use `log/pending_file.rs` or `log/record_file.rs`.
+const SYNCING_FILES: &[&str] = &[
+    // The disks, and the two ways to write a file.
+    "base/directory.rs",
+    "log/disk.rs",
+    "log/pending_file.rs",
+    "log/record_file.rs",
+    // The journal, its replication stream, and the tablespace.
+    "log/checkpoint.rs",
+    "log/fsync.rs",
+    "log/journal_core.rs",
+    "log/journal_recovery.rs",
+    "log/replication.rs",
+    "log/replication/writer.rs",
+    "log/segment.rs",
+    "log/slot_log_batch.rs",
+    "persistence/offline_log.rs",
+    // Replaces the whole directory of the log.
+    "persistence/log_directory.rs",
+    // Measures the time of a sync.
+    "tool/doctor/disk.rs",
+    // The files of the catalog.
+    "engine/catalog/file.rs",
+    "engine/catalog/history/writer.rs",
+    "engine/catalog/payload_file.rs",
+    "engine/catalog/transaction.rs",
+];
+
 const FILE_LINES_MAX: usize = 900;
 /// For files in src/bin/.
 const MAIN_FILE_LINES_MAX: usize = 60;
@@ -102,6 +147,11 @@ impl Source {
     /// Returns the lines with their numbers, without comments and without the content of string literals.
     fn code(&self) -> impl Iterator<Item = (usize, String)> + '_ {
         self.lines.iter().enumerate().map(|(index, line)| (index + 1, strip(line)))
+    }
+
+    /// Like [`Source::code`], but without the unit tests at the end of the file.
+    fn code_before_tests(&self) -> impl Iterator<Item = (usize, String)> + '_ {
+        self.code().take_while(|(_, code)| !code.starts_with("mod tests {"))
     }
 }
 
@@ -240,8 +290,7 @@ fn layers_import_only_lower_layers() {
         let mut statement = String::new();
         let mut first_line = 0;
         // Tests may use the layers above, because most of them need a whole server.
-        let tests = source.lines.iter().position(|line| line.starts_with("mod tests {")).unwrap_or(usize::MAX);
-        for (number, code) in source.code().take(tests) {
+        for (number, code) in source.code_before_tests() {
             if statement.is_empty() {
                 first_line = number;
             }
@@ -277,6 +326,28 @@ fn only_base_reads_time_and_entropy() {
         }
     }
     assert_none("time or random numbers outside base/", found);
+}
+
+/// Returns true if the code itself renames or syncs a file. Some other functions have similar names.
+fn renames_or_syncs(code: &str) -> bool {
+    let others = ["journal.sync(", "::rename_finished", "generic::rename", "self.rename(", "self.sync", "fn sync"];
+    let code = others.iter().fold(code.to_owned(), |code, other| code.replace(other, ""));
+    RENAMES_AND_SYNCS.iter().any(|call| code.contains(call))
+}
+
+#[test]
+fn only_listed_files_rename_and_sync() {
+    let (mut found, mut unused) = (Vec::new(), SYNCING_FILES.to_vec());
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        for (number, _) in source.code_before_tests().filter(|(_, code)| renames_or_syncs(code)) {
+            unused.retain(|path| *path != source.path);
+            if !SYNCING_FILES.contains(&source.path.as_str()) {
+                found.push(format!("{}:{number}", source.path));
+            }
+        }
+    }
+    assert_none("renames and syncs outside SYNCING_FILES", found);
+    assert_none("files that SYNCING_FILES no longer needs", unused.into_iter().map(str::to_owned).collect());
 }
 
 #[test]
@@ -355,6 +426,8 @@ fn helpers_find_imports_and_safety_comments() {
     assert_eq!(imported_layers("use crate::{base::clock, store::{slot, table}, resp};"), ["base", "store", "resp"]);
     assert_eq!(imported_layers("let x = crate::engine::run(mycrate::thing());"), ["engine"]);
     assert_eq!(strip("let x = \"// no comment \\\" unsafe\"; // unsafe"), "let x = \"\"; ");
+    assert!(["fs::rename(a, b)", "self.file.sync()", ".map(File::sync_all)"].into_iter().all(renames_or_syncs));
+    assert!(!["use std::sync::Arc;", "log.journal.sync()", "self.sync_all()"].into_iter().any(renames_or_syncs));
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
     assert!(has_safety_comment(&lines("// SAFETY: checked.\nunsafe { go() }"), 2));
     assert!(has_safety_comment(&lines("// SAFETY: checked\n// before.\nlet x =\n    unsafe { go() };"), 4));

@@ -1,5 +1,5 @@
-//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
-//! CLUSTER SYNCSLOTS, decimals, INFO for the metrics, HTTP headers, and Lua code. The server compiles Lua
+//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `loss-notes`, record files,
+//! backup.json, CLUSTER SYNCSLOTS, decimals, INFO for the metrics, HTTP headers, and Lua code. The server compiles Lua
 //! code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
@@ -40,13 +40,13 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 12 {
+    match format % 13 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
         3 => LUA.analyze(&changed(LUA_CODE), CodeKind::Script).is_ok(),
         4 => LUA.analyze(&changed(LUA_CODE), CodeKind::Library).is_ok(),
-        5 => round_trips::loss_file(&changed(round_trips::LOSS_FILE)),
+        5 => round_trips::loss_notes(&changed(round_trips::LOSS_NOTES)),
         6 => round_trips::backup_manifest(&changed(round_trips::BACKUP_MANIFEST)),
         7 => round_trips::sync_command(&changed(round_trips::SYNC_COMMAND)),
         8 => FixedPoint::parse(input)
@@ -54,6 +54,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
             .is_some(),
         9 => round_trips::metrics(&changed(round_trips::INFO)),
         10 => round_trips::http_headers(&changed(round_trips::HTTP_HEADERS)),
+        12 => round_trips::records(&changed(round_trips::RECORDS)),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

@@ -23,7 +23,7 @@ use tokio::sync::futures::Notified;
 
 use super::directive::{Directive, FILE_ONLY, HIDDEN, MULTI_ARG, NOT_WHILE_LOADING, PROTECTED, ParseState, REAPPLY};
 use super::load::ConfigFile;
-use super::rewrite::{RewriteError, RewriteOptions, rewrite_file};
+use super::rewrite::{ReplaceFile, RewriteError, RewriteOptions, rewrite_file};
 use super::table::{Config, DIRECTIVES, find_directive};
 use crate::base::glob;
 
@@ -159,10 +159,10 @@ impl LiveConfig {
     }
 
     /// CONFIG REWRITE: writes the current configuration to its file.
-    pub fn rewrite(&self, options: RewriteOptions<'_>) -> Result<(), RewriteError> {
+    pub fn rewrite(&self, options: RewriteOptions<'_>, replace: ReplaceFile) -> Result<(), RewriteError> {
         let _changing = self.change_lock.lock();
         let file = self.file.as_ref().ok_or(RewriteError::NoFile)?;
-        rewrite_file(file, &self.load(), options)
+        rewrite_file(file, &self.load(), options, replace)
     }
 
     fn publish(&self, config: Config) {

@@ -46,5 +46,5 @@ pub use command_line::{CommandLine, parse_command_line};
 pub use live::{ConfigSetContext, ConfigSetError, LiveConfig, get, is_read_only_while_loading, is_sensitive};
 pub use load::{ConfigFile, ConfigSource, LoadError, LoadedConfig, directives_without_effect, load, load_text};
 pub use render::{render_default_conf, render_directives_page};
-pub use rewrite::{CurrentUsers, RewriteError, RewriteOptions, replace_file, rewrite_content, rewrite_file};
+pub use rewrite::{CurrentUsers, RewriteError, RewriteOptions, rewrite_content, rewrite_file};
 pub use table::{Config, DIRECTIVES, IGNORED_DIRECTIVES, find_directive};

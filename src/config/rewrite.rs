@@ -13,15 +13,11 @@
 //! - `dir` lines stay if a relative path of an included file depends on them.
 //!
 //! `rewrite_check.rs` loads the new content before it is written. If it differs, the file stays unchanged.
-//!
-//! A new file replaces the old one by a rename. So after a crash, the file has either the old or the new content.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt;
-use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 
 use super::directive::{Directive, DirectiveKind, RewriteAction};
 use super::line::{ConfigLine, split_line};
@@ -29,7 +25,6 @@ use super::load::{ConfigFile, ConfigLoader, ConfigSource, LoadError, load_text};
 use super::rewrite_check;
 use super::table::{Config, DIRECTIVES, find_directive};
 use super::text;
-use crate::base::directory;
 use crate::base::quoting::escape;
 
 /// The line before added directives.
@@ -100,14 +95,22 @@ impl fmt::Display for RewriteError {
 
 impl std::error::Error for RewriteError {}
 
+/// Replaces or creates a file, so that a crash leaves the old or the new content. A higher layer has this function.
+pub type ReplaceFile = fn(&Path, &[u8]) -> io::Result<()>;
+
 /// Writes `config` to `file`. Creates the file if it does not exist.
-pub fn rewrite_file(file: &ConfigFile, config: &Config, options: RewriteOptions<'_>) -> Result<(), RewriteError> {
+pub fn rewrite_file(
+    file: &ConfigFile,
+    config: &Config,
+    options: RewriteOptions<'_>,
+    replace: ReplaceFile,
+) -> Result<(), RewriteError> {
     let failed = |error: io::Error| RewriteError::Failed(text::os_error_text(&error));
     let old = match std::fs::read(&file.path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(failed)?,
     };
-    replace_file(&file.path, &rewrite_content(file, &old, config, options)?).map_err(failed)
+    replace(&file.path, &rewrite_content(file, &old, config, options)?).map_err(failed)
 }
 
 /// Returns the new content for `file`, which has the content `old`. Reads the included files. Fails if a start with the
@@ -329,55 +332,15 @@ impl RewriteDraft {
     }
 }
 
-/// Replaces a file by a rename and syncs it to disk. The new file gets the permissions of the old one.
-pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    // If `path` is a symbolic link, replace its target and keep the link.
-    let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
-    let permissions = std::fs::metadata(&path).ok().map(|metadata| metadata.permissions());
-    let (temporary, file) = create_temporary(&path)?;
-    let result = write_and_rename(file, &temporary, &path, content, permissions);
-    if result.is_err() {
-        let _ = std::fs::remove_file(&temporary);
-    }
-    result
-}
-
-fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
-    const ATTEMPTS: u32 = 100;
-    for attempt in 0..ATTEMPTS {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!(".{}.{attempt}.tmp", std::process::id()));
-        let temporary = PathBuf::from(name);
-        match OpenOptions::new().write(true).create_new(true).mode(0o644).open(&temporary) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            other => return other.map(|file| (temporary, file)),
-        }
-    }
-    Err(io::ErrorKind::AlreadyExists.into())
-}
-
-fn write_and_rename(
-    mut file: File,
-    temporary: &Path,
-    path: &Path,
-    content: &[u8],
-    permissions: Option<Permissions>,
-) -> io::Result<()> {
-    // Set the permissions before writing, because the content may include a password.
-    if let Some(permissions) = permissions {
-        file.set_permissions(permissions)?;
-    }
-    file.write_all(content)?;
-    file.sync_all()?;
-    directory::rename(temporary, path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::load_text;
     use crate::config::test_directory::TestDirectory;
+    use crate::log::pending_file::replace_user_file;
+    use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt;
+    use std::path::PathBuf;
 
     fn rewrite(old: &str, change: impl FnOnce(&mut Config)) -> String {
         let mut config = load_text(old).unwrap();
@@ -483,7 +446,11 @@ mod tests {
         let directory = TestDirectory::new("rewrite");
         let path = directory.write("a.conf", "include b.conf\n");
         let file = ConfigFile { path, start_directory: directory.path().to_path_buf() };
-        let error = || rewrite_file(&file, &load_text("").unwrap(), RewriteOptions::default()).unwrap_err().to_string();
+        let error = || {
+            rewrite_file(&file, &load_text("").unwrap(), RewriteOptions::default(), replace_user_file)
+                .unwrap_err()
+                .to_string()
+        };
         assert!(error().ends_with("b.conf': No such file or directory"), "{}", error());
         directory.write("b.conf", "\nrequirepass two words");
         assert!(error().ends_with("b.conf', line 2: wrong number of arguments"), "{}", error());
@@ -513,12 +480,13 @@ mod tests {
         std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         let mut config = load_text("port 2").unwrap();
         config.dir = directory.path().to_path_buf();
-        rewrite_file(&file_at(&path), &config, RewriteOptions::default()).unwrap();
+        rewrite_file(&file_at(&path), &config, RewriteOptions::default(), replace_user_file).unwrap();
         let content = std::fs::read_to_string(&path).unwrap();
         assert!(content.starts_with("port 2\n\n# Generated by CONFIG REWRITE\ndir "), "{content}");
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
-        let error = rewrite_file(&file_at("/no/such/dir/x"), &config, RewriteOptions::default()).unwrap_err();
+        let error = rewrite_file(&file_at("/no/such/dir/x"), &config, RewriteOptions::default(), replace_user_file)
+            .unwrap_err();
         assert_eq!(error.to_string(), "Rewriting config file: No such file or directory");
     }
 }

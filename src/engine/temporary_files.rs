@@ -7,23 +7,16 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::base::budget::Budget;
-use crate::base::{memory, read_only_map};
-use crate::log::disk::Disk;
+use crate::base::read_only_map;
+use crate::log::disk::{self, Disk};
 use crate::log::storage::Storage;
 
 /// Disk space that temporary files leave for the log.
 const LOG_SPACE_BYTES: u64 = 64 << 20;
 
-/// Creates a file at `path` and removes its name. The space of the file is freed when the file is closed.
-pub fn unlinked_file(path: &Path) -> io::Result<File> {
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
-}
-
-/// Creates a file for effects of the calling thread.
-pub fn effect_file() -> io::Result<File> {
-    unlinked_file(Path::new(&format!("temp-effect-{}-{}", std::process::id(), memory::thread_index())))
+/// Creates a temporary file. Its space is free again when it is closed.
+pub fn temporary_file() -> io::Result<File> {
+    disk::unnamed_file(".")
 }
 
 /// Returns true if temporary files in the data directory can grow by `bytes`, and still leave space for the log.
@@ -36,7 +29,7 @@ pub fn has_temporary_space(bytes: u64) -> bool {
 #[cold]
 pub fn store_effects(mut effects: Vec<u8>, budget: &Budget) -> Bytes {
     let in_file = |effects: &[u8]| {
-        let mut file = effect_file()?;
+        let mut file = temporary_file()?;
         file.write_all(effects)?;
         read_only_map::map_unlinked(file)
     };

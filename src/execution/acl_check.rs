@@ -19,10 +19,11 @@ use crate::acl::user::SetUserError;
 use crate::acl::{CommandCatalogue, RuleContext, Selector, User, Users, file};
 use crate::base::quoting::escape;
 use crate::base::{clock, glob};
+use crate::config::Config;
 use crate::config::choices::AclPubsubDefault;
-use crate::config::{Config, replace_file};
 use crate::engine::clients::ClientHandle;
 use crate::engine::{Engine, Session};
+use crate::log::pending_file::replace_user_file;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
 
@@ -397,5 +398,5 @@ pub fn load_file(users: &Users, config: &Config) -> Result<(), String> {
 /// Writes all users to the ACL file.
 pub fn save_file(engine: &Engine, config: &Config) -> std::io::Result<()> {
     let users = engine.users.all();
-    replace_file(config.aclfile.as_path(), &file::format(users.iter().map(|user| &**user)))
+    replace_user_file(config.aclfile.as_path(), &file::format(users.iter().map(|user| &**user)))
 }

@@ -10,7 +10,7 @@ use super::spec::category;
 use crate::base::read_only_map;
 use crate::engine::OnExpired;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
-use crate::engine::temporary_files::{effect_file, has_temporary_space};
+use crate::engine::temporary_files::{has_temporary_space, temporary_file};
 use crate::log::record::OwnedEffect;
 use crate::resp::ReplyError;
 use crate::store::{DbIndex, EntryRef, ValueType};
@@ -38,7 +38,7 @@ pub fn rebuild_effect(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> Vec<Effec
 }
 
 fn rebuild_in_file(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> io::Result<Vec<EffectCommand>> {
-    let mut file = BufWriter::with_capacity(FILE_BUFFER_BYTES, effect_file()?);
+    let mut file = BufWriter::with_capacity(FILE_BUFFER_BYTES, temporary_file()?);
     let (mut lengths, mut result) = (Vec::new(), Ok(()));
     let write = |command: &[&[u8]]| {
         if result.is_ok() {

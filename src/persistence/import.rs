@@ -257,17 +257,15 @@ pub fn keep_foreign_snapshot(directory: &Path, config: &Config, log: Option<&Pat
 
 /// Creates a hard link to the snapshot, with its modification time in the name. Reuses an existing link to this file.
 fn link_backup(snapshot: &Path) -> std::io::Result<PathBuf> {
-    let identity = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino()));
     let seconds = snapshot.metadata()?.mtime();
     for number in 0.. {
         let suffix = if number == 0 { String::new() } else { format!("-{number}") };
         let mut kept = snapshot.as_os_str().to_owned();
         kept.push(format!("{BACKUP_SUFFIX}-{seconds}{suffix}"));
         let kept = PathBuf::from(kept);
-        match std::fs::hard_link(snapshot, &kept) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && identity(&kept)? != identity(snapshot)? => {}
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => return directory::sync_name(&kept).map(|()| kept),
+        match directory::hard_link(snapshot, &kept) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            linked => return linked.map(|()| kept),
         }
     }
     Err(ErrorKind::AlreadyExists.into())

@@ -35,13 +35,14 @@ pub const UNFINISHED_FILE_NAME: &str = "moving-in";
 /// Name of a log inside a directory that must stay.
 const INNER_NAME: &str = "inner-log";
 /// The name of each file of a log begins with one of these words, and goes on with a number or one of [`ENDINGS`].
-const FILE_NAME_STARTS: [&str; 14] = [
+const FILE_NAME_STARTS: [&str; 15] = [
     "backlog",
     "functions",
     "index-history",
     "journal",
     "last-loss-file",
     "lock",
+    "loss-notes",
     "manifest",
     "removed-indexes",
     "replicated-at",

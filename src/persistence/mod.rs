@@ -12,6 +12,7 @@ pub mod catalog;
 mod checkpoint_tuning;
 pub mod cluster_config;
 mod dead_records;
+pub mod discarded_file;
 mod history_cut;
 pub mod import;
 mod initial_log_writer;

@@ -21,7 +21,7 @@ use crate::log::disk::Disk;
 use crate::log::journal_recovery::{
     self, ExpectedJournal, JournalRecoveryError, RecoveredJournal, RecoveryMode, SlotDamage,
 };
-use crate::log::manifest::{self, ManifestError, ReplaceError, SlotLog};
+use crate::log::manifest::{self, ManifestError, SlotLog};
 use crate::log::record::Record;
 use crate::log::replication::StreamFile;
 use crate::log::segment;
@@ -226,7 +226,6 @@ impl OfflineLog {
         }
         let logs = logs.iter().map(|(slot, log)| (*slot, &**log));
         let bytes = manifest::encode(manifest.number + 1, &manifest.journal, logs, &mut || ());
-        manifest::replace(&self.disk, &bytes, &mut || ())
-            .map_err(|(ReplaceError::NotReplaced(error) | ReplaceError::InDoubt(error))| error.into())
+        manifest::replace(&self.disk, &bytes, &mut || ()).map_err(|error| std::io::Error::from(error).into())
     }
 }

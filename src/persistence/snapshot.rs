@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::base::number::DecimalText;
-use crate::base::{clock, directory, process, write_back};
+use crate::base::{clock, process};
 use crate::config::Config;
+use crate::log::disk::Disk;
+use crate::log::pending_file::PendingFile;
 use crate::rdb::convert::to_rdb_value;
 use crate::rdb::{ENVELOPE_MAGIC, REPL_STREAM_DB, RdbWriteOptions, RdbWriter, SavedKey, chosen_peer};
 use crate::store::{DbIndex, EntryRef};
@@ -121,16 +123,17 @@ impl<W: Write> SnapshotWriter<W> {
     }
 }
 
-/// A snapshot file that is not complete yet.
+/// A snapshot file that is not complete yet. If this value is dropped, the file is removed.
 pub struct SnapshotFile {
     keys: SnapshotWriter<AutosyncFile>,
-    temporary_path: PathBuf,
+    /// The final name in its directory.
+    name: String,
     path: PathBuf,
 }
 
 /// A file whose pages are written to the disk every few megabytes. So the final sync is short.
 struct AutosyncFile {
-    file: File,
+    file: PendingFile,
     unsynced_bytes: u64,
     is_autosync: bool,
 }
@@ -140,7 +143,7 @@ impl Write for AutosyncFile {
         let written = self.file.write(bytes)?;
         self.unsynced_bytes += written as u64;
         if self.is_autosync && self.unsynced_bytes >= SYNC_STEP_BYTES {
-            write_back::begin_next(&self.file)?;
+            self.file.begin_write_back()?;
             self.unsynced_bytes = 0;
         }
         Ok(written)
@@ -160,16 +163,16 @@ impl SnapshotFile {
         used_memory_bytes: u64,
         catalog: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotFile> {
-        let temporary = temporary_path(path);
-        let file = File::create(&temporary)?;
+        let (disk, name) = Disk::containing(path)?;
+        let file = PendingFile::create(Box::new(disk), &temporary_name())?;
         // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
-        let _ = file.try_lock();
+        let _ = file.os_file().map(File::try_lock);
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
         let mut keys = SnapshotWriter::begin(file, config, write_options(config, peer), used_memory_bytes, catalog)?;
         if config.appendonly {
             keys.writer.write_aux(DATA_IN_LOG, b"1")?;
         }
-        Ok(SnapshotFile { keys, temporary_path: temporary, path: path.to_path_buf() })
+        Ok(SnapshotFile { keys, name, path: path.to_path_buf() })
     }
 
     pub fn writer(&mut self) -> &mut SnapshotWriter<impl Write + Send + use<>> {
@@ -183,40 +186,27 @@ impl SnapshotFile {
 
     /// Completes and syncs the file, and renames it to its final name. Returns its length in bytes.
     pub fn finish(self) -> io::Result<u64> {
-        let SnapshotFile { keys, temporary_path: temporary, path } = self;
-        let finished = keys.finish().and_then(|file| {
-            file.file.sync_all()?;
-            let bytes = file.file.metadata()?.len();
-            directory::rename(&temporary, &path)?;
-            Ok(bytes)
-        });
-        finished.inspect_err(|_| remove_or_warn(&temporary))
+        let mut file = self.keys.finish()?.file;
+        file.commit_as(&self.name)?;
+        Ok(file.end())
     }
 
     /// Finishes the file if `written` is `Ok`. Otherwise removes the file and returns the error.
     pub fn end(self, written: Result<(), String>) -> Result<SnapshotStats, String> {
-        if let Err(error) = written {
-            self.discard();
-            return Err(error);
-        }
+        written?;
         let (keys, name) = (self.key_count(), self.path.display().to_string());
         self.finish().map(|bytes| SnapshotStats { keys, bytes }).map_err(|error| format!("{name}: {error}"))
-    }
-
-    /// Removes the incomplete file.
-    pub fn discard(self) {
-        remove_or_warn(&self.temporary_path);
     }
 }
 
 /// Returns the name that the file has until it is complete.
-fn temporary_path(path: &Path) -> PathBuf {
-    path.with_file_name(format!("temp-{}.rdb", std::process::id()))
+fn temporary_name() -> String {
+    format!("temp-{}.rdb", std::process::id())
 }
 
 /// Removes an incomplete snapshot, if there is one. Called when the process ends without waiting for the writer.
 pub fn remove_temporary(config: &Config) {
-    let temporary = temporary_path(config.dbfilename.as_path());
+    let temporary = config.dbfilename.as_path().with_file_name(temporary_name());
     if temporary.exists() {
         remove_or_warn(&temporary);
     }

@@ -4,12 +4,15 @@
 //! attempt finds the same writes again, and perhaps later ones. An operator who repeats all files must get each write
 //! only once. So the server remembers its last file until a sync has succeeded. While the server keeps the writes as a
 //! primary, the file has another name. The server then remembers it until another server has these writes.
+//! [`LossNotes`] has all that the next process must know about such writes.
 
-use super::history::StreamPoint;
+use super::history::{Loss, StreamPoint};
 use super::ids::ReplicationIds;
 
-/// Length of an encoded [`LossFile`]. It is constant, because a new line overwrites the old one.
+/// Length of an encoded [`LossFile`].
 const LINE_BYTES: usize = 104;
+/// Length of a result of [`LossNotes::loss_line`].
+const LOSS_LINE_BYTES: usize = 83;
 /// The word that stands in place of a replication id for [`SavedWrites::FromLog`].
 const LOG_WORD: &str = "log";
 
@@ -64,9 +67,9 @@ impl LossFile {
         }
     }
 
-    /// Returns the line that stores `file`. See `docs/disk-format.md`.
-    pub fn encode(file: Option<&LossFile>) -> String {
-        let Some(LossFile { seconds, writes }) = file else { return format!("{:1$}\n", "", LINE_BYTES - 1) };
+    /// Returns the line that stores this value. See `docs/disk-format.md`.
+    pub fn encode(&self) -> String {
+        let LossFile { seconds, writes } = self;
         let (word, first, second) = match writes {
             SavedWrites::FromBacklog { start, end } => (end.id.as_str(), start, &end.offset),
             SavedWrites::FromLog { since_ms, records } => (LOG_WORD, since_ms, records),
@@ -83,7 +86,50 @@ impl LossFile {
             id => SavedWrites::FromBacklog { start: first, end: StreamPoint { id: id.to_owned(), offset: second } },
         };
         let file = LossFile { seconds: seconds.parse().ok()?, writes };
-        (line.len() == LINE_BYTES && LossFile::encode(Some(&file)) == line).then_some(file)
+        (line.len() == LINE_BYTES && file.encode() == line).then_some(file)
+    }
+}
+
+/// The content of the file `loss-notes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LossNotes {
+    /// The last Unix time at which another server had all writes of this server, or 0 for none.
+    pub replicated_ms: u64,
+    /// The result of [`LossNotes::loss_line`] for the last loss that was reported.
+    pub reported: Option<String>,
+    /// The last file of discarded writes, if no sync has succeeded since.
+    pub last_file: Option<LossFile>,
+}
+
+impl LossNotes {
+    /// Returns the line that names a loss. `end` is the end of the stream.
+    pub fn loss_line(loss: Loss, end: &StreamPoint) -> String {
+        let start = if let Loss::From(offset) = loss { offset } else { end.offset };
+        format!("{:40} {start:020} {:020}\n", end.id, end.offset)
+    }
+
+    /// Returns one line for each note. The line of a missing note is empty.
+    pub fn encode(&self) -> String {
+        let last_file = self.last_file.as_ref().map_or("\n".into(), LossFile::encode);
+        format!("{:014}\n{}{last_file}", self.replicated_ms, self.reported.as_deref().unwrap_or("\n"))
+    }
+
+    /// Reverses [`LossNotes::encode`].
+    pub fn decode(text: &str) -> LossNotes {
+        let mut lines = text.split_inclusive('\n');
+        LossNotes::from_texts([(); 3].map(|()| lines.next().unwrap_or_default()))
+    }
+
+    /// Reads one text for each note. An invalid note counts as missing. The last line that begins with a time counts.
+    pub fn from_texts([times, reported, last_file]: [&str; 3]) -> LossNotes {
+        let time = |line: &str| line.split(' ').next().filter(|digits| digits.len() == 14)?.parse().ok();
+        let is_text = |words: &str| words.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+        let is_line = |line: &&str| !line.starts_with(' ') && line.strip_suffix('\n').is_some_and(is_text);
+        LossNotes {
+            replicated_ms: times.lines().rev().find_map(time).unwrap_or(0),
+            reported: Some(reported).filter(is_line).filter(|line| line.len() == LOSS_LINE_BYTES).map(str::to_owned),
+            last_file: Some(last_file).filter(is_line).and_then(LossFile::decode),
+        }
     }
 }
 
@@ -121,11 +167,22 @@ mod tests {
 
     #[test]
     fn all_lines_have_the_same_length_and_a_cut_line_is_ignored() {
-        for writes in [None, Some(range("a", 50, u64::MAX)), Some(FROM_LOG)] {
-            let file = writes.map(|writes| LossFile { seconds: 1_700_000_000, writes });
-            let line = LossFile::encode(file.as_ref());
-            assert_eq!((line.len(), LossFile::decode(&line)), (LINE_BYTES, file));
+        for writes in [range("a", 50, u64::MAX), FROM_LOG] {
+            let file = LossFile { seconds: 1_700_000_000, writes };
+            let line = file.encode();
+            assert_eq!((line.len(), LossFile::decode(&line)), (LINE_BYTES, Some(file)));
             assert_eq!(LossFile::decode(&line[..LINE_BYTES - 2]), None);
         }
+    }
+
+    #[test]
+    fn notes_are_read_from_the_texts_of_all_releases() {
+        let positions = "00000000000100 0000000000000001\n00000000000200 0000000000000002\n";
+        let old = format!("{:<63}\n{positions}00000000000900.0000000000000003\n{:100}", "1".repeat(40), "");
+        for (text, time_ms) in [(&old[..], 200), ("00000000000300\n", 300), ("00000000000000\n", 0), ("\0\0", 0)] {
+            assert_eq!(LossNotes::from_texts([text, "", ""]).replicated_ms, time_ms, "{text}");
+        }
+        let reported = LossNotes::loss_line(Loss::Nothing, &StreamPoint::default());
+        assert_eq!(LossNotes::from_texts(["", &reported, &format!("{:103}\n", "")]), LossNotes::default());
     }
 }

@@ -11,7 +11,7 @@
 pub const ACK_AGE_MAX_S: u64 = 2;
 /// Maximum time to notice that the last replica is lost.
 const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
-/// Minimum time between two writes to the file `replicated-at`, which stores the [`ReplicatedTime`].
+/// Minimum time between two writes to the file `loss-notes` that only store a newer [`ReplicatedTime`].
 const SAVE_PERIOD_MS: u64 = 1000;
 /// Time for which checkpoints keep all changes, after the last replica is lost or the server starts.
 const KEEP_CHANGES_MS: u64 = 60_000;
@@ -24,8 +24,8 @@ pub struct ReplicatedTime {
     keep_since_ms: u64,
     /// The time in the file, and the end of the stream when the file was written.
     saved: (Option<u64>, u64),
-    /// True if the file may differ from `saved`, for example because the disk was full.
-    has_save_failed: bool,
+    /// True if the file must be written even if the time is unchanged.
+    is_file_outdated: bool,
 }
 
 impl ReplicatedTime {
@@ -44,7 +44,7 @@ impl ReplicatedTime {
         self.time_ms = None;
     }
 
-    /// Notes that the server has a new log, which does not have the file `replicated-at` yet.
+    /// Notes that the server has a new log, which does not have the file `loss-notes` yet.
     pub fn on_new_log(&mut self) {
         self.saved.0 = None;
     }
@@ -67,19 +67,19 @@ impl ReplicatedTime {
         saved_ms.is_none_or(|saved_ms| now_ms.abs_diff(saved_ms) >= SAVE_PERIOD_MS && saved_end != stream_end)
     }
 
-    /// Notes that the result of [`ReplicatedTime::take_unsaved`] could not be written.
-    pub fn on_save_failed(&mut self) {
-        self.has_save_failed = true;
+    /// Notes that the file must be written again: its last write has failed, or its other notes have changed.
+    pub fn on_outdated_file(&mut self) {
+        self.is_file_outdated = true;
     }
 
-    pub fn has_save_failed(&self) -> bool {
-        self.has_save_failed
+    pub fn is_file_outdated(&self) -> bool {
+        self.is_file_outdated
     }
 
     /// Returns the number that the caller must write to the file: the time, or 0 for none. Returns `None` if the file
     /// already has this number.
     pub fn take_unsaved(&mut self, stream_end: u64) -> Option<u64> {
-        (std::mem::take(&mut self.has_save_failed) || self.time_ms != self.saved.0).then(|| {
+        (std::mem::take(&mut self.is_file_outdated) || self.time_ms != self.saved.0).then(|| {
             self.saved = (self.time_ms, stream_end);
             self.time_ms.unwrap_or(0)
         })
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(time.take_unsaved(7), Some(5000));
         time.on_sync();
         assert_eq!(time.take_unsaved(7), Some(0));
-        time.on_save_failed();
+        time.on_outdated_file();
         assert_eq!([time.take_unsaved(7), time.take_unsaved(7)], [Some(0), None]);
     }
 }

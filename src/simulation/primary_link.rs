@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use super::network::Endpoint;
 use super::server::ServerState;
 use crate::engine::clients::ClientKind;
-use crate::engine::temporary_files::unlinked_file;
+use crate::log::disk::unnamed_file;
 use crate::log::storage::UNLIMITED_BYTES;
 use crate::net::connection::Connection;
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
@@ -186,7 +186,7 @@ impl Attempt<'_> {
 
     async fn run_rewind(&self, socket: &mut Socket, mut rewind: Rewind) -> Result<(), LinkError> {
         let ServerState { host, engine, service, .. } = &**self.server;
-        let [missed, copy] = [(); 2].map(|()| unlinked_file(&host.path().join("temp-rewind")).expect("a file"));
+        let [missed, copy] = [(); 2].map(|()| unnamed_file(host.path()).expect("a file"));
         let (mut files, mut copy_socket) = (RewindFiles { missed, copy }, None);
         loop {
             match rewind.step() {

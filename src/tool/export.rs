@@ -116,19 +116,12 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
     let peer = arguments.peer.map_or(FeatureSet::REDIS_FORMAT, Peer::features);
     let mut file = SnapshotFile::create(rdb, &lenient_config(), peer, 0, libraries.into_iter()).map_err(failed)?;
     file.writer().leaves_out = why_unfit;
-    let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
-        Ok(missing_slots) => missing_slots,
-        Err(error) => {
-            file.discard();
-            return Err(match error {
-                SnapshotSlotError::Damaged(reason) => nothing_written(&reason, "leaves out damaged slots"),
-                SnapshotSlotError::File(error) => failed(error),
-            });
-        }
-    };
+    let missing_slots = add_all_slots(&offline_log, &mut file, arguments.partial).map_err(|error| match error {
+        SnapshotSlotError::Damaged(reason) => nothing_written(&reason, "leaves out damaged slots"),
+        SnapshotSlotError::File(error) => failed(error),
+    })?;
     unfit.append(&mut file.writer().left_out);
     if !unfit.is_empty() && !arguments.partial {
-        file.discard();
         return Err(nothing_written(&unfit.join("\n"), "leaves these out"));
     }
     missing.extend(unfit);

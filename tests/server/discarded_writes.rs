@@ -2,8 +2,11 @@
 //! not received must be in a file, and the log of the server must name it.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
+
+use cairn::log::record_file;
+use cairn::replication::loss_file::LossNotes;
 
 use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{DataDirectory, Reply, Server, check, encode_command, wait_until};
@@ -24,6 +27,10 @@ pub fn discarded_files(server: &Server) -> Vec<PathBuf> {
     let entries = fs::read_dir(server.path("")).expect("the data directory");
     let paths = entries.map(|entry| entry.expect("an entry of the data directory").path());
     paths.filter(|path| path.to_string_lossy().contains("discarded-writes-")).collect()
+}
+
+pub fn loss_notes(file: &Path) -> LossNotes {
+    record_file::decode("", &fs::read(file).unwrap_or_default()).last().map(LossNotes::decode).unwrap_or_default()
 }
 
 /// Returns the content of the only file, which a warning must name.
@@ -49,7 +56,7 @@ pub fn assert_discarded(server: &Server, lines: &str) {
 fn replace(old: &Server, successor: &Server) {
     follow(successor, old);
     let has_log = old.path("cairn-log").exists();
-    wait_until("the primary has noted its replica", || !has_log || old.path("cairn-log/replicated-at").exists());
+    wait_until("the primary has noted its replica", || !has_log || old.path("cairn-log/loss-notes").exists());
     // The last SELECT is some blocks before the end of the stream.
     let large = format!("SET large {}", "v".repeat(100_000));
     check(&mut old.client(), &format!("SELECT 2\n{large}\n{large}\nINCR received\nSET removed 1"));

@@ -127,11 +127,11 @@ fn the_cluster_configuration_is_written_after_a_lack_of_files() {
 #[test]
 fn the_time_of_a_promotion_is_stored_after_a_lack_of_files() {
     let server = Server::start_with(&["--replicaof", "127.0.0.1", &crate::support::free_port().to_string()]);
-    let (mut client, file) = (server.client(), server.path("cairn-log/replicated-at"));
+    let (mut client, file) = (server.client(), server.path("cairn-log/loss-notes"));
     assert!(!client.run("PING").is_error());
     set_file_limit(&server, 3);
     assert_eq!(client.run("REPLICAOF NO ONE"), Reply::ok());
     assert!(!file.exists());
     set_file_limit(&server, 1024);
-    wait_until("the file has a time", || fs::read_to_string(&file).is_ok_and(|text| text.contains('1')));
+    wait_until("the file has a time", || crate::discarded_writes::loss_notes(&file).replicated_ms > 0);
 }

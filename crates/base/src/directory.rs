@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::Access;
@@ -45,6 +46,20 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     let directory = File::open(parent_of(to))?;
     fs::rename(from, to)?;
     sync(&directory)
+}
+
+/// Returns true if both paths name the same file.
+pub fn is_same_file(one: &Path, other: &Path) -> io::Result<bool> {
+    let identity = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino()));
+    Ok(identity(one)? == identity(other)?)
+}
+
+/// Gives a file a second name, and makes this name durable. Fails with `AlreadyExists` if another file has the name.
+pub fn hard_link(file: &Path, link: &Path) -> io::Result<()> {
+    match fs::hard_link(file, link) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !is_same_file(file, link)? => Err(error),
+        _ => sync_name(link),
+    }
 }
 
 /// Creates a directory and its missing parents, and makes their names durable.

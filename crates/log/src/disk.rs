@@ -5,10 +5,12 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -32,22 +34,37 @@ const ADVISED_BYTES_MAX: u64 = 128 << 10;
 pub struct Disk {
     directory: File,
     is_writable: bool,
+    /// Permissions of new files, before the umask applies.
+    file_mode: u32,
 }
 
 impl Disk {
     /// Opens the directory at `path`, and creates it if necessary. Its name is then durable.
     pub fn open(path: &Path) -> io::Result<Disk> {
         directory::create(path)?;
-        Ok(Disk { directory: File::open(path)?, is_writable: true })
+        Disk::existing(path)
+    }
+
+    /// Opens an existing directory.
+    pub fn existing(path: &Path) -> io::Result<Disk> {
+        let directory = rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Disk { directory: directory.into(), is_writable: true, file_mode: 0o666 })
     }
 
     /// Opens an existing directory for reading. All changes through this value fail.
     pub fn read_only(path: &Path) -> io::Result<Disk> {
-        let directory = File::open(path)?;
-        if !directory.metadata()?.is_dir() {
-            return Err(io::ErrorKind::NotADirectory.into());
-        }
-        Ok(Disk { directory, is_writable: false })
+        Ok(Disk { is_writable: false, ..Disk::existing(path)? })
+    }
+
+    /// Opens the directory of the file `path`, and returns the name that the file has in this `Disk`.
+    pub fn containing(path: &Path) -> io::Result<(Disk, String)> {
+        let name = path.file_name().ok_or(io::ErrorKind::IsADirectory)?;
+        Ok((Disk::existing(directory::parent_of(path))?, escaped_name(name)))
+    }
+
+    /// Sets the permissions of new files.
+    pub fn with_file_mode(self, file_mode: u32) -> Disk {
+        Disk { file_mode, ..self }
     }
 
     /// Returns true if `path` currently refers to this open directory.
@@ -59,7 +76,16 @@ impl Disk {
 
     /// Opens a file of the directory with these flags.
     fn open_at(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        Ok(rustix::fs::openat(&self.directory, name, flags | OFlags::CLOEXEC, Mode::from(0o666))?.into())
+        Ok(rustix::fs::openat(&self.directory, os_name(name), flags | OFlags::CLOEXEC, self.file_mode.into())?.into())
+    }
+
+    /// Also works in a directory that is open for reading, if the file system allows it. Some file systems lack
+    /// `O_TMPFILE`. So the file has the name of a spare file for a moment. In a log, the next start removes such files.
+    fn create_unnamed(&self) -> io::Result<File> {
+        let name = spare_file_name(random::entropy_u64() | (NUMBER_MAX + 1));
+        let file = self.open_at(&name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        rustix::fs::unlinkat(&self.directory, &name, AtFlags::empty())?;
+        Ok(file)
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn StorageFile>> {
@@ -77,6 +103,33 @@ impl Disk {
     fn check_writable(&self) -> io::Result<()> {
         if self.is_writable { Ok(()) } else { Err(io::ErrorKind::ReadOnlyFilesystem.into()) }
     }
+}
+
+/// Creates a file without a name in a directory. Its space is free again when it is closed.
+pub fn unnamed_file(directory: impl AsRef<Path>) -> io::Result<File> {
+    Disk::existing(directory.as_ref())?.with_file_mode(0o600).create_unnamed()
+}
+
+/// Returns a name as text. A byte that is not UTF-8 becomes a slash and two hexadecimal digits: no name has a slash.
+fn escaped_name(name: &OsStr) -> String {
+    let mut text = String::new();
+    for chunk in name.as_bytes().utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("/{byte:02x}")));
+    }
+    text
+}
+
+/// Reverses [`escaped_name`].
+fn os_name(name: &str) -> Vec<u8> {
+    let mut parts = name.split('/');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.expect("a slash in a name begins an escaped byte"));
+        bytes.extend(part[2..].bytes());
+    }
+    bytes
 }
 
 /// Size and free space of a file system.
@@ -103,18 +156,22 @@ impl Storage for Disk {
         self.open_file(name, if self.is_writable { OFlags::RDWR } else { OFlags::RDONLY })
     }
 
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        self.open_file(name, OFlags::RDONLY)?.read_all()
+    }
+
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
         self.check_writable()?;
         self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)
     }
 
-    /// Also works in a directory that is open for reading, if the file system allows it. Some file systems lack
-    /// `O_TMPFILE`. So the file has the name of a spare file for a moment, and the next start removes it after a crash.
+    fn create_new(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
+        self.check_writable()?;
+        self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
+    }
+
     fn create_temporary(&self) -> io::Result<Arc<dyn StorageFile>> {
-        let name = spare_file_name(random::entropy_u64() | (NUMBER_MAX + 1));
-        let file = self.open_at(&name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        rustix::fs::unlinkat(&self.directory, &name, AtFlags::empty())?;
-        Ok(storage_file(file))
+        Ok(Arc::new(DiskFile { file: self.create_unnamed()?, is_writable: true }))
     }
 
     fn file_names(&self) -> io::Result<Vec<String>> {
@@ -133,12 +190,12 @@ impl Storage for Disk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.check_writable()?;
-        Ok(rustix::fs::renameat(&self.directory, from, &self.directory, to)?)
+        Ok(rustix::fs::renameat(&self.directory, os_name(from), &self.directory, os_name(to))?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.check_writable()?;
-        Ok(rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?)
+        Ok(rustix::fs::unlinkat(&self.directory, os_name(name), AtFlags::empty())?)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -152,11 +209,6 @@ impl Storage for Disk {
     fn total_bytes(&self) -> io::Result<u64> {
         Ok(self.space()?.total_bytes)
     }
-}
-
-/// Wraps a file that is open for reading and writing, and belongs to no [`Disk`].
-pub fn storage_file(file: File) -> Arc<dyn StorageFile> {
-    Arc::new(DiskFile { file, is_writable: true })
 }
 
 struct DiskFile {
@@ -257,6 +309,10 @@ impl StorageFile for DiskFile {
         let address = map.as_mut_ptr();
         // SAFETY: the mapping does not move while its owner, this box, lives.
         Ok(unsafe { Mapping::new(address, len, populate, Box::new(map) as Box<MmapRaw>) })
+    }
+
+    fn os_file(&self) -> Option<&File> {
+        Some(&self.file)
     }
 }
 
@@ -384,7 +440,7 @@ mod tests {
 
     #[test]
     fn a_file_that_cannot_be_mapped_says_so() {
-        let file = storage_file(File::options().read(true).write(true).open("/dev/null").unwrap());
+        let file = Disk::existing(Path::new("/dev")).unwrap().open("null").unwrap();
         let error = file.map(4096).err().unwrap().to_string();
         assert!(error.starts_with("the file system cannot map files into memory"), "{error}");
     }

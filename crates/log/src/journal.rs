@@ -496,10 +496,9 @@ impl Journal {
         self.core.fsync_rounds.stats()
     }
 
-    /// Overwrites the start of a file in the directory of the log, and creates it if necessary. Does not sync it.
-    pub fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let storage = &self.core.storage;
-        storage.open(name).or_else(|_| storage.create(name))?.write_at(bytes, 0)
+    /// Calls [`super::record_file::overwrite`] for a file in the directory of the log.
+    pub fn write_file(&self, name: &str, text: &str) -> io::Result<()> {
+        super::record_file::overwrite(&*self.core.storage, name, text)
     }
 
     /// Returns the size of the file system in bytes.

@@ -24,8 +24,10 @@ mod live_size;
 #[cfg(test)]
 mod log_crash_test;
 pub mod manifest;
+pub mod pending_file;
 mod preallocator;
 pub mod record;
+pub mod record_file;
 pub mod replication;
 pub mod segment;
 #[cfg(any(test, feature = "testing"))]

@@ -16,6 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::extents::{EXTENT_UNITS_MAX, Extent, FILE_UNITS_MAX, HEADER_UNITS, UNIT_BYTES};
+use super::pending_file::{self, ReplaceError};
 use super::record::{NUMBER_MAX, RECORD_HEADER_BYTES as RECORD_BYTES_MIN};
 use super::storage::Storage;
 use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
@@ -169,31 +170,12 @@ pub fn remove_temporary(storage: &dyn Storage) -> io::Result<()> {
     if is_there { storage.remove(TEMPORARY_FILE_NAME) } else { Ok(()) }
 }
 
-/// Error of a replacement. The variants state which manifest is in use.
-#[derive(Debug)]
-pub enum ReplaceError {
-    /// The old manifest is still in use.
-    NotReplaced(io::Error),
-    /// After a crash, the directory can have the old or the new manifest.
-    InDoubt(io::Error),
-}
-
 /// Replaces the current manifest by these bytes. Calls `pause` between short steps.
 pub fn replace(storage: &dyn Storage, bytes: &[u8], pause: &mut dyn FnMut()) -> Result<(), ReplaceError> {
     const STEP_BYTES: usize = 128 << 10;
-    let write = |pause: &mut dyn FnMut()| {
-        let file = storage.create(TEMPORARY_FILE_NAME)?;
-        for (index, step) in bytes.chunks(STEP_BYTES).enumerate() {
-            file.write_at(step, (index * STEP_BYTES) as u64)?;
-            pause();
-        }
-        file.sync()
-    };
-    write(pause).map_err(ReplaceError::NotReplaced)?;
-    storage
-        .rename(TEMPORARY_FILE_NAME, FILE_NAME)
-        .and_then(|()| storage.sync_directory())
-        .map_err(ReplaceError::InDoubt)
+    pending_file::replace(storage, FILE_NAME, |file| {
+        bytes.chunks(STEP_BYTES).try_for_each(|step| file.write_all(step).map(|()| pause()))
+    })
 }
 
 /// Encodes a manifest. `slots` must be in ascending order. Calls `pause` between short steps.

@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 pub use self::growing_log::{GrowingLog, PausedBatch};
 use super::extents::{self, Extent, UNIT_BYTES};
-use super::manifest::{self, JournalBounds, ReplaceError, SlotLog};
+use super::manifest::{self, JournalBounds, SlotLog};
+use super::pending_file::ReplaceError;
 use super::slot_log_reader::{LogChecksum, SlotFault, raw_records};
 use super::tablespace::{
     self, Tablespace, TablespaceFileState, TablespaceFiles, TablespaceVersion, TablespaceWriter, tablespace_file_name,
@@ -387,7 +388,7 @@ impl SlotLogBatch<'_> {
             }
         }
         match replaced {
-            Err(ReplaceError::NotReplaced(error) | ReplaceError::InDoubt(error)) => Err(error),
+            Err(error) => Err(error.into()),
             Ok(()) => {
                 self.writer.set_durable_manifest(number);
                 self.writer.free_retired(pause);

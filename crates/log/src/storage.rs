@@ -10,8 +10,13 @@
 //! - If a `sync` fails, nobody knows which bytes since the last successful `sync` are on the disk. A second `sync` can
 //!   succeed without writing them.
 //! - Created, renamed and removed names survive a power failure after `sync_directory` has returned.
+//!
+//! So all files follow one rule after a failed sync: the bytes since the last successful sync are discarded or written
+//! again, before another sync counts. Files other than the journal and the tablespace get this from
+//! [`super::pending_file`] and [`super::record_file`].
 
 use std::any::Any;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,8 +29,23 @@ pub const UNLIMITED_BYTES: u64 = 1 << 60;
 pub trait Storage: Send + Sync {
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>>;
+    /// Returns the content of a file. Needs no permission to write it.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        self.open(name)?.read_all()
+    }
     /// Creates a file. If the file exists, empties it.
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>>;
+    /// Creates a file. Fails with `AlreadyExists` if the file exists.
+    fn create_new(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
+        if self.open(name).is_ok() { Err(io::ErrorKind::AlreadyExists.into()) } else { self.create(name) }
+    }
+    /// Opens a file. If it is missing, creates it.
+    fn open_or_create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
+        match self.open(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.create(name),
+            opened => opened,
+        }
+    }
     /// Creates a file without a name. Its space is free again when it is dropped, or when the process ends.
     fn create_temporary(&self) -> io::Result<Arc<dyn StorageFile>> {
         Err(io::ErrorKind::Unsupported.into())
@@ -90,6 +110,10 @@ pub trait StorageFile: Send + Sync {
     /// Maps the first `len` bytes of the file into memory. The file may be shorter. The caller must not access the
     /// mapping beyond the end of the file.
     fn map(&self, len: usize) -> io::Result<Mapping>;
+    /// Returns the file of the operating system, for locks and permissions. A simulated file has none.
+    fn os_file(&self) -> Option<&File> {
+        None
+    }
 }
 
 /// What to do with the pages of a mapping.

@@ -477,7 +477,7 @@ fn create_first_manifest(storage: &dyn Storage) -> Result<Manifest, ManifestErro
     let bytes = manifest::encode(manifest.number, &manifest.journal, std::iter::empty(), &mut || ());
     match manifest::replace(storage, &bytes, &mut || ()) {
         Ok(()) => Ok(manifest),
-        Err(manifest::ReplaceError::NotReplaced(error) | manifest::ReplaceError::InDoubt(error)) => Err(error.into()),
+        Err(error) => Err(io::Error::from(error).into()),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::config::{self, ConfigSetContext, ConfigSetError, CurrentUsers, Rewrit
 use crate::engine::memory::eviction;
 use crate::execution::acl_check::{describe_user_line, implied_default_user};
 use crate::execution::context::{CommandResult, Cx};
+use crate::log::pending_file::replace_user_file;
 use crate::metrics::WorkerStats;
 use crate::metrics::slow_log::LogKind;
 use crate::resp::ReplyError;
@@ -103,7 +104,7 @@ pub fn rewrite_file(cx: &mut Cx<'_>, everything: bool) -> CommandResult {
     let implied = (!config.requirepass.is_empty()).then(|| implied_default_user(&config).describe());
     let users = CurrentUsers { descriptions: &users, implied: implied.as_deref(), describe_line: describe_user_line };
     let options = RewriteOptions { users: Some(users), include_defaults: everything };
-    cx.engine().config.rewrite(options).map_err(|error| {
+    cx.engine().config.rewrite(options, replace_user_file).map_err(|error| {
         tracing::warn!("CONFIG REWRITE failed: {error}");
         ReplyError::Text(format!("ERR {error}").into())
     })?;

@@ -56,9 +56,9 @@ pub trait EffectSink: Send + Sync {
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
     /// Frees the reserved space that the effects have not used. A log without files does nothing.
     fn end_reservation(&self, _lane: usize) {}
-    /// Overwrites the start of a small file in the directory of the log. The new content must survive if the process is
+    /// Stores a text as the only record of a file in the directory of the log. The text must survive if the process is
     /// killed. If the write fails, returns false, and the log continues. Logs without files do nothing.
-    fn write_file(&self, _name: &str, _bytes: &[u8]) -> bool {
+    fn write_file(&self, _name: &str, _text: &str) -> bool {
         true
     }
     /// Returns the size of the file system of the log, or `None` if the log has no files.
@@ -224,9 +224,9 @@ impl EffectSink for Journal {
         Journal::end_reservation(self, lane);
     }
 
-    fn write_file(&self, name: &str, bytes: &[u8]) -> bool {
+    fn write_file(&self, name: &str, text: &str) -> bool {
         let report = |error: &std::io::Error| tracing::debug!("The file {name} of the log cannot be written: {error}");
-        Journal::write_file(self, name, bytes).inspect_err(report).is_ok()
+        Journal::write_file(self, name, text).inspect_err(report).is_ok()
     }
 
     fn disk_bytes(&self) -> Option<u64> {

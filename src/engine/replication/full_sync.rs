@@ -409,8 +409,6 @@ mod tests {
     }
 
     fn tempfile() -> std::io::Result<File> {
-        crate::engine::temporary_files::unlinked_file(
-            &std::env::temp_dir().join(format!("cairn-copy-{}", std::process::id())),
-        )
+        crate::log::disk::unnamed_file(std::env::temp_dir())
     }
 }

@@ -2,38 +2,36 @@
 //!
 //! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
 //! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
-//! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded
-//! writes that are saved already, and `last-loss-file` names their file. One mutex guards this state.
+//! file `loss-notes` beside the log stores this time, and names the discarded writes that are saved already. It has one
+//! record. One mutex guards this state.
 
 mod own_removals;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 
 pub use self::own_removals::OwnRemovals;
-use crate::base::{clock, directory};
+use crate::base::clock;
 use crate::engine::Engine;
+use crate::log::disk::Disk;
+use crate::log::pending_file;
+use crate::log::record_file;
 use crate::log::storage::Storage;
 use crate::replication::history::{Loss, StreamPoint};
-use crate::replication::loss_file::LossFile;
+use crate::replication::loss_file::{LossFile, LossNotes};
 use crate::replication::unshared_writes::{ACK_AGE_MAX_S, ReplicatedTime};
 
-const FILE_NAME: &str = "replicated-at";
-/// The file of earlier versions. Each line at its end has a time, a space and an offset.
-const OLD_FILE_NAME: &str = "stream-positions";
-const LOSS_FILE_NAME: &str = "reported-loss";
-const LAST_FILE_NOTE_NAME: &str = "last-loss-file";
-const FILE_BYTES_MAX: u64 = 8 << 10;
+const FILE_NAME: &str = "loss-notes";
+/// The files of releases up to 0.4. Each has one note, and the first two have the time.
+const OLD_FILE_NAMES: [&str; 4] = ["stream-positions", "replicated-at", "reported-loss", "last-loss-file"];
 
 #[derive(Default)]
 struct UnsharedState {
     time: ReplicatedTime,
-    /// The result of [`loss_line`] for the last loss that was reported.
-    reported: Option<String>,
-    /// The last file of discarded writes, if no sync has succeeded since.
-    last_file: Option<LossFile>,
+    notes: LossNotes,
 }
 
 /// What becomes of the writes in a file.
@@ -53,22 +51,20 @@ pub struct UnsharedWrites {
     pub saving: Mutex<()>,
 }
 
-fn read_text(storage: &dyn Storage, name: &str) -> Option<String> {
-    let file = storage.open(name).ok()?;
-    let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
-    file.read_at(&mut bytes, 0).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Returns the line for the file `reported-loss`. `end` is the end of the stream. All lines have the same length.
-fn loss_line(loss: Loss, end: &StreamPoint) -> String {
-    let start = if let Loss::From(offset) = loss { offset } else { end.offset };
-    format!("{:40} {start:020} {:020}\n", end.id, end.offset)
-}
-
-fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
-    let time = |line: &str| line.split(' ').next().filter(|digits| digits.len() == 14)?.parse().ok();
-    read_text(storage, name)?.lines().rev().find_map(time).filter(|time_ms| *time_ms > 0)
+/// Reads the notes. If they are in the files of an older release, moves them to the new file.
+fn load_notes(storage: &dyn Storage) -> LossNotes {
+    let content = storage.read(FILE_NAME).unwrap_or_default();
+    let old = OLD_FILE_NAMES.map(|name| storage.read(name).ok());
+    let [positions, time, reported, last_file] =
+        old.each_ref().map(|it| String::from_utf8_lossy(it.as_deref().unwrap_or_default()));
+    let from_old = || LossNotes::from_texts([&format!("{time}\n{positions}"), &reported, &last_file]);
+    let notes = record_file::decode("", &content).last().map_or_else(from_old, LossNotes::decode);
+    let write = |file: &mut dyn io::Write| file.write_all(&record_file::encode("", &notes.encode())?);
+    // After an error, the next start tries again. Until then, a valid new file counts instead of the old files.
+    if old.iter().any(Option::is_some) && pending_file::replace(storage, FILE_NAME, write).is_ok() {
+        OLD_FILE_NAMES.iter().for_each(|name| _ = storage.remove(name));
+    }
+    notes
 }
 
 impl UnsharedWrites {
@@ -78,16 +74,17 @@ impl UnsharedWrites {
 
     fn rename_file(&self, file: &LossFile, fate: Fate) {
         let Some(data) = self.directory.get() else { return };
-        let (discarded, kept) = (data.join(LossFile::name(file.seconds)), data.join(file.name_if_kept()));
+        let (discarded, kept) = (LossFile::name(file.seconds), file.name_if_kept());
         let (old, new, news) = match fate {
             Fate::Kept => (discarded, kept, "are not discarded after all"),
             Fate::Discarded => (kept, discarded, "may be discarded by this sync"),
         };
-        let (outcome, old, new) = (directory::rename(&old, &new), old.display(), new.display());
+        let outcome = Disk::existing(data).and_then(|disk| pending_file::rename_finished(&disk, &old, &new));
+        let [old, new] = [old, new].map(|name| data.join(name).display().to_string());
         match outcome {
             Ok(()) => tracing::warn!("The writes in {old} {news}. The file is now {new}."),
             // The file has this name already, or an operator has removed it.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!("The writes in {old} {news}. The file cannot be renamed: {error}"),
         }
     }
@@ -104,26 +101,23 @@ impl UnsharedWrites {
 
     /// Returns the file of the last [`Engine::note_loss_file`], if no sync has succeeded since.
     pub fn last_file(&self) -> Option<LossFile> {
-        self.state.lock().last_file.clone()
+        self.state.lock().notes.last_file.clone()
     }
 
     /// Returns true if [`Engine::note_reported_loss`] has stored this loss. Then a repeated sync writes no second file.
     pub fn is_reported(&self, loss: Loss, end: &StreamPoint) -> bool {
-        self.state.lock().reported == Some(loss_line(loss, end))
+        self.state.lock().notes.reported == Some(LossNotes::loss_line(loss, end))
     }
 }
 
 impl Engine {
-    /// Loads the time that an earlier process has stored. The log in `storage` must be attached.
+    /// Loads the notes that an earlier process has stored. The log in `storage` must be attached.
     pub fn load_replicated_time(&self, storage: &dyn Storage) {
         let mut state = self.replication.unshared_writes.state.lock();
-        let stored_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
+        state.notes = load_notes(storage);
+        let stored_ms = Some(state.notes.replicated_ms).filter(|time_ms| *time_ms > 0);
         state.time.on_start(stored_ms, clock::unix_ms());
-        state.reported = read_text(storage, LOSS_FILE_NAME).filter(|line| !line.starts_with(' '));
-        state.last_file = read_text(storage, LAST_FILE_NOTE_NAME).and_then(|line| LossFile::decode(&line));
         self.save_replicated_time(&mut state);
-        // Usually the file does not exist.
-        let _ = storage.remove(OLD_FILE_NAME);
     }
 
     /// Notes the time if this server is a primary and a replica receives its stream. Writes the file again if the last
@@ -143,7 +137,7 @@ impl Engine {
         if has_replica {
             state.time.on_replicated(now_ms);
         }
-        if state.time.has_save_failed() || has_replica && state.time.is_save_due(now_ms, stream.end()) {
+        if state.time.is_file_outdated() || has_replica && state.time.is_save_due(now_ms, stream.end()) {
             self.save_replicated_time(&mut state);
         }
     }
@@ -169,29 +163,27 @@ impl Engine {
 
     /// Remembers a file of discarded writes. Call this before the file gets its name.
     pub fn note_loss_file(&self, file: LossFile) {
-        if let Some(log) = self.effect_sink() {
-            log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(Some(&file)).as_bytes());
-        }
-        self.replication.unshared_writes.state.lock().last_file = Some(file);
+        self.change_notes(|notes| notes.last_file = Some(file));
     }
 
     /// Remembers that the server log has a warning for this loss. `end` is the end of the stream of this server.
     pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
-        let line = loss_line(loss, end);
-        if let Some(log) = self.effect_sink() {
-            log.write_file(LOSS_FILE_NAME, line.as_bytes());
-        }
-        self.replication.unshared_writes.state.lock().reported = (loss != Loss::Nothing).then_some(line);
+        self.change_notes(|notes| notes.reported = (loss != Loss::Nothing).then(|| LossNotes::loss_line(loss, end)));
     }
 
     /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
     /// reported.
     pub fn forget_reported_loss(&self) {
+        self.change_notes(|notes| (notes.reported, notes.last_file) = (None, None));
+    }
+
+    fn change_notes(&self, change: impl FnOnce(&mut LossNotes)) {
         let mut state = self.replication.unshared_writes.state.lock();
-        let (reported, last_file) = (state.reported.take(), state.last_file.take());
-        if let Some(log) = self.effect_sink().filter(|_| reported.is_some() || last_file.is_some()) {
-            log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(None).as_bytes());
-            log.write_file(LOSS_FILE_NAME, loss_line(Loss::Nothing, &StreamPoint::default()).as_bytes());
+        let old = state.notes.clone();
+        change(&mut state.notes);
+        if state.notes != old {
+            state.time.on_outdated_file();
+            self.save_replicated_time(&mut state);
         }
     }
 
@@ -224,7 +216,7 @@ impl Engine {
         file.filter(|file| file.is_kept_before(offset, &self.replication.ids.lock()))
     }
 
-    /// Writes the time to a new log, which must be attached.
+    /// Writes the notes to a new log, which must be attached.
     pub fn copy_replicated_time(&self) {
         let mut state = self.replication.unshared_writes.state.lock();
         state.time.on_new_log();
@@ -234,36 +226,71 @@ impl Engine {
     fn save_replicated_time(&self, state: &mut UnsharedState) {
         if let Some(log) = self.effect_sink()
             && let Some(time_ms) = state.time.take_unsaved(self.feeds.replication_stream.end())
-            && !log.write_file(FILE_NAME, format!("{time_ms:014}\n").as_bytes())
         {
-            state.time.on_save_failed();
+            state.notes.replicated_ms = time_ms;
+            if !log.write_file(FILE_NAME, &state.notes.encode()) {
+                state.time.on_outdated_file();
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::log::simulated_disk::SimulatedDisk;
+    use std::fs;
+    use std::sync::Arc;
 
-    #[test]
-    fn the_time_is_read_from_both_formats() {
+    use super::*;
+    use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
+    use crate::replication::loss_file::SavedWrites;
+
+    /// Returns a disk with the files of a fixture.
+    fn disk_with(fixture: &str) -> SimulatedDisk {
         let disk = SimulatedDisk::new(0, 1 << 20);
-        let positions = "00000000000100 0000000000000001\n00000000000200 0000000000000002\n";
-        let old = format!("{:<63}\n{positions}00000000000900.0000000000000003\n{:100}", "1".repeat(40), "");
-        for (text, time_ms) in
-            [(&old[..], Some(200)), ("00000000000300\n", Some(300)), ("00000000000000\n", None), ("\0\0", None)]
-        {
-            disk.write_file(FILE_NAME, text.as_bytes());
-            assert_eq!(read_time(&disk, FILE_NAME), time_ms, "{text}");
+        for entry in fs::read_dir(format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"))).unwrap() {
+            let entry = entry.unwrap();
+            disk.write_file(entry.file_name().to_str().unwrap(), &fs::read(entry.path()).unwrap());
+        }
+        disk
+    }
+
+    fn notes_of_fixtures() -> LossNotes {
+        let end = StreamPoint { id: "fc3a7afc08efb430067eb3586d18f397b790c36d".into(), offset: 112 };
+        LossNotes {
+            replicated_ms: 1_799_181_381_564,
+            reported: Some(LossNotes::loss_line(Loss::From(89), &end)),
+            last_file: Some(LossFile { seconds: 1_799_181_381, writes: SavedWrites::FromBacklog { start: 89, end } }),
         }
     }
 
     #[test]
-    fn the_line_of_a_reported_loss_keeps_its_format() {
-        let end = StreamPoint { id: "a".repeat(40), offset: 109 };
-        let stored = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 00000000000000000085 00000000000000000109\n";
-        assert_eq!(loss_line(Loss::From(85), &end), stored);
-        assert_eq!(loss_line(Loss::Nothing, &StreamPoint::default()).len(), stored.len());
+    fn the_notes_of_each_format_are_loaded() {
+        for fixture in ["loss-notes-v1", "loss-notes-v2"] {
+            let disk = disk_with(fixture);
+            assert_eq!(load_notes(&disk), notes_of_fixtures(), "{fixture}");
+            assert_eq!(disk.file_names().unwrap(), [FILE_NAME]);
+            assert_eq!(disk.read_file(FILE_NAME), disk_with("loss-notes-v2").read_file(FILE_NAME));
+        }
+    }
+
+    #[test]
+    fn old_notes_survive_a_crash_and_an_error_at_each_step_of_their_move() {
+        use DiskOperation::{Create, Rename, Sync, SyncDirectory, Write};
+        let assert_survives = |disk: &SimulatedDisk| {
+            for disk in (0..20).map(|seed| disk.after_crash(seed)).chain([disk.after_kill()]) {
+                assert_eq!(load_notes(&disk), notes_of_fixtures());
+            }
+        };
+        for failure in [Create, Write, Sync, Rename, SyncDirectory] {
+            let disk = Arc::new(disk_with("loss-notes-v1"));
+            let observed = Arc::downgrade(&disk);
+            disk.set_observer(move |_| assert_survives(&observed.upgrade().unwrap()));
+            disk.plan_failure(failure, 0, 1, libc::EIO);
+            for is_moved in [false, true] {
+                assert_eq!(load_notes(&*disk), notes_of_fixtures());
+                assert_eq!(disk.file_names().unwrap() == [FILE_NAME], is_moved, "{failure:?}");
+                assert_survives(&disk);
+            }
+        }
     }
 }

@@ -20,6 +20,8 @@ use super::room::{self, Growth};
 use super::{Host, Indexes, LiveIndex};
 use crate::base::{clock, memory};
 use crate::engine::Engine;
+use crate::log::disk::Disk;
+use crate::log::pending_file;
 
 const DIRECTORY_NAME: &str = "cairn-graphs";
 /// A smaller graph is built in a moment.
@@ -119,21 +121,14 @@ impl FieldState {
     fn save(&self, directory: &Path) -> io::Result<()> {
         let (path, changes) = (directory.join(&self.file_name), self.field.change_count());
         if self.field.node_count() >= NODES_MIN {
-            self.write(directory, &path)?;
+            fs::create_dir_all(directory)?;
+            let (disk, name) = Disk::containing(&path)?;
+            pending_file::replace_unsynced(&disk, &name, |mut file| self.field.save_graph().write(&mut file))?;
         } else if path.exists() {
             fs::remove_file(path)?;
         }
         self.saved_changes.store(changes, Ordering::Relaxed);
         Ok(())
-    }
-
-    fn write(&self, directory: &Path, path: &Path) -> io::Result<()> {
-        let new_path = path.with_extension("new");
-        fs::create_dir_all(directory)?;
-        let written = fs::File::create(&new_path)
-            .and_then(|mut file| self.field.save_graph().write(&mut file))
-            .and_then(|()| fs::rename(&new_path, path));
-        written.inspect_err(|_| _ = fs::remove_file(&new_path))
     }
 }
 

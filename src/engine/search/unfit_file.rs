@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Config;
+use crate::log::disk::Disk;
+use crate::log::pending_file::replace_unsynced;
 
 const FILE_NAME: &str = "cairn-unfit-indexes";
 
@@ -34,14 +36,16 @@ impl UnfitFile {
     /// Writes the file if the names have changed. Without names, removes it.
     pub fn update<'n>(&self, config: &Config, names: impl Iterator<Item = &'n [u8]>) {
         let hashes: BTreeSet<u64> = names.map(xxh3_64).collect();
-        if std::mem::replace(&mut *self.0.lock(), hashes.clone()) == hashes {
+        let mut stored = self.0.lock();
+        if std::mem::replace(&mut *stored, hashes.clone()) == hashes {
             return;
         }
         let text: String = hashes.iter().map(|hash| format!("{hash:016x}\n")).collect();
+        let write = |disk| replace_unsynced(&disk, FILE_NAME, |file| file.write_all(text.as_bytes()));
         if text.is_empty() || !config.appendonly && config.save.is_empty() {
             // A file that stays only changes the order of builds.
             let _ = fs::remove_file(path(config));
-        } else if let Err(error) = fs::write(path(config), text) {
+        } else if let Err(error) = Disk::existing(&config.dir).and_then(write) {
             tracing::warn!("Cannot write {}: {error}.", path(config).display());
         }
     }

@@ -9,13 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::engine::temporary_files::{has_temporary_space, unlinked_file};
+use crate::engine::temporary_files::{has_temporary_space, temporary_file};
 
 /// Chunks go to the file while the spool has this many bytes in memory.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
@@ -23,9 +22,6 @@ const MEMORY_BYTES_MAX: usize = 4 << 20;
 const CHUNK_BYTES: usize = 32 << 10;
 /// The free space is checked whenever the file has grown by this many bytes.
 const GROWTH_BYTES: u64 = 1 << 20;
-
-/// Number of the next file. Several jobs can run at the same time.
-static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 
 pub struct Chunk {
     place: Place,
@@ -140,11 +136,7 @@ impl Spool {
         }
         let file = match file {
             Some(file) => file,
-            None => {
-                let number = NEXT_FILE.fetch_add(1, Ordering::Relaxed);
-                let path = PathBuf::from(format!("temp-spool-{}-{number}", std::process::id()));
-                file.insert(Arc::new(unlinked_file(&path)?))
-            }
+            None => file.insert(Arc::new(temporary_file()?)),
         };
         let offset = *end;
         file.write_all_at(bytes, offset)?;

@@ -231,8 +231,8 @@ impl EffectSink for RecordBuffer {
         self.journal.wake_when_durable(ticket, waker);
     }
 
-    fn write_file(&self, name: &str, bytes: &[u8]) -> bool {
-        EffectSink::write_file(&*self.journal, name, bytes)
+    fn write_file(&self, name: &str, text: &str) -> bool {
+        EffectSink::write_file(&*self.journal, name, text)
     }
 
     fn disk_bytes(&self) -> Option<u64> {

@@ -16,26 +16,27 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::push_quoted;
-use crate::base::{clock, directory, timestamp};
+use crate::base::timestamp;
 use crate::engine::Engine;
 use crate::engine::replication::backlog_commands::BacklogError;
 use crate::execution::CommandLookup;
 use crate::execution::keys::{KeyRefs, find_keys};
 use crate::execution::replication::reach::reach_of;
+use crate::log::disk::Disk;
+use crate::log::pending_file::{self, PendingFile};
 use crate::log::slot_log_reader::SlotFault;
+use crate::persistence::discarded_file::DiscardedFile;
 use crate::persistence::import;
 use crate::persistence::log_store::LogStore;
 use crate::persistence::slot_history::visit_slot_history;
 use crate::replication::history::Loss;
 use crate::replication::loss_file::{LossFile, SavedWrites};
 use crate::replication::stream_parser::Reach;
-use crate::resp::write_command;
 use crate::store::DbIndex;
 
 /// Limit for a file with changes from the log.
@@ -47,9 +48,9 @@ const KEY_NAME_BYTES_MAX: usize = 100;
 enum Output {
     /// No change was found yet.
     Unopened,
-    Open(BufWriter<File>),
+    Open(DiscardedFile),
     /// A write has failed. The file keeps what it has.
-    Incomplete(io::Error),
+    Incomplete(DiscardedFile, io::Error),
     /// The file cannot be created.
     Failed(io::Error),
 }
@@ -65,12 +66,12 @@ enum Transaction {
 
 struct DiscardedWrites<'a> {
     directory: &'a Path,
-    /// The path of the file until it is complete.
-    temporary: PathBuf,
+    /// The name of the file until it is complete.
+    temporary: String,
     lookup: CommandLookup,
     output: Output,
-    file_bytes: u64,
-    selected_db: Option<DbIndex>,
+    /// The database of the last change.
+    db: DbIndex,
     transaction: Transaction,
     count: u64,
     named_keys: BTreeSet<Vec<u8>>,
@@ -82,29 +83,16 @@ fn path_of(directory: &Path, seconds: u64) -> PathBuf {
     directory.join(LossFile::name(seconds))
 }
 
-/// Returns the current Unix time in seconds, or the next later one that no file has in its name. Creates an empty file
-/// with this name, so that no other server can choose it.
-fn claim_seconds(directory: &Path) -> io::Result<u64> {
-    let mut seconds = clock::unix_ms() / 1000;
-    loop {
-        match File::create_new(path_of(directory, seconds)) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
-            created => return created.map(|_| seconds),
-        }
-    }
-}
-
 impl DiscardedWrites<'_> {
     fn new<'d>(engine: &Engine, directory: &'d Path, has_log: bool) -> DiscardedWrites<'d> {
         // A server with a log overwrites the file that a kill has left. Servers without a log can share a directory.
         let name = if has_log { "temp-discarded".into() } else { format!("temp-discarded-{}", std::process::id()) };
         DiscardedWrites {
             directory,
-            temporary: directory.join(name),
+            temporary: name,
             lookup: CommandLookup::for_stream(&engine.config.load()),
             output: Output::Unopened,
-            file_bytes: 0,
-            selected_db: None,
+            db: 0,
             transaction: Transaction::Outside,
             count: 0,
             named_keys: BTreeSet::new(),
@@ -161,7 +149,7 @@ impl DiscardedWrites<'_> {
         match arguments {
             // In the log, these commands only apply to one slot.
             [b"FLUSHDB" | b"SWAPDB", ..] => self.add_gap("FLUSHALL, FLUSHDB and SWAPDB are left out"),
-            _ if self.file_bytes > FILE_BYTES_MAX => {
+            _ if matches!(&self.output, Output::Open(file) if file.end() > FILE_BYTES_MAX) => {
                 self.add_gap(format_args!("the file ends after {FILE_BYTES_MAX} bytes"))
             }
             _ => self.add(db, arguments),
@@ -183,9 +171,7 @@ impl DiscardedWrites<'_> {
         {
             self.named_keys.insert(key[..key.len().min(KEY_NAME_BYTES_MAX)].to_vec());
         }
-        if self.selected_db.replace(db) != Some(db) {
-            self.write(&[b"SELECT", db.to_string().as_bytes()]);
-        }
+        self.db = db;
         if self.transaction == Transaction::Begun {
             self.transaction = Transaction::Written;
             self.write(&[b"MULTI"]);
@@ -195,67 +181,79 @@ impl DiscardedWrites<'_> {
 
     fn write(&mut self, arguments: &[&[u8]]) {
         if matches!(self.output, Output::Unopened) {
-            self.output = File::create(&self.temporary).map(BufWriter::new).map_or_else(Output::Failed, Output::Open);
+            let file = Disk::existing(self.directory).and_then(|it| PendingFile::create(Box::new(it), &self.temporary));
+            self.output = file.map(DiscardedFile::new).map_or_else(Output::Failed, Output::Open);
         }
-        let mut command = Vec::new();
-        write_command(&mut command, arguments);
-        self.file_bytes += command.len() as u64;
-        self.with_file(|file| file.write_all(&command));
+        let db = self.db.to_string();
+        self.with_file(|file| file.add(&db, arguments));
     }
 
     /// Runs `work` if the file is open. After an error, the file keeps what it has, and gets nothing more.
-    fn with_file(&mut self, work: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {
-        if let Output::Open(file) = &mut self.output
-            && let Err(error) = work(file)
-        {
-            self.output = Output::Incomplete(error);
-        }
+    fn with_file(&mut self, work: impl FnOnce(&mut DiscardedFile) -> io::Result<()>) {
+        self.output = match std::mem::replace(&mut self.output, Output::Unopened) {
+            Output::Open(mut file) => match work(&mut file) {
+                Ok(()) => Output::Open(file),
+                Err(error) => Output::Incomplete(file, error),
+            },
+            other => other,
+        };
     }
 
-    fn remove_file(self) {
-        // The file may not exist. If it stays, it has only writes that are discarded.
-        let _ = fs::remove_file(self.temporary);
-    }
-
-    /// Gives the file its name, and returns its path. An incomplete file never replaces another file.
-    fn publish(&mut self, engine: &Engine, writes: SavedWrites) -> io::Result<PathBuf> {
-        let (is_complete, ids) = (matches!(self.output, Output::Open(_)), engine.replication.ids.lock().clone());
+    /// Gives the file its name, and returns its path. `writes` describes its content. An incomplete file never replaces
+    /// another file. After an error, the file stays under its temporary name.
+    fn publish(
+        &mut self,
+        engine: &Engine,
+        file: DiscardedFile,
+        writes: SavedWrites,
+        is_complete: bool,
+    ) -> io::Result<PathBuf> {
+        file.keep();
+        let (directory, ids) = (self.directory, engine.replication.ids.lock().clone());
         let seconds = match engine.replication.unshared_writes.last_file() {
             Some(last) if is_complete && last.is_replaced_by(&writes, &ids) => {
                 self.remarks.insert("The file replaces the one of an earlier attempt to sync".into());
                 last.seconds
             }
-            Some(last) => {
-                let path = path_of(self.directory, last.seconds);
-                self.remarks.insert(format!("Take care: {} can have some of them, too", path.display()));
-                claim_seconds(self.directory)?
+            last => {
+                let last_path = last.map(|last| path_of(directory, last.seconds));
+                self.remarks
+                    .extend(last_path.map(|it| format!("Take care: {} can have some of them, too", it.display())));
+                let (claim, seconds) = DiscardedFile::create_dated(|| Disk::existing(directory), LossFile::name)?;
+                claim.keep();
+                seconds
             }
-            None => claim_seconds(self.directory)?,
         };
         engine.note_loss_file(LossFile { seconds, writes });
-        let path = path_of(self.directory, seconds);
-        directory::rename(&self.temporary, &path).map(|()| path)
+        pending_file::rename_finished(&Disk::existing(directory)?, &self.temporary, &LossFile::name(seconds))?;
+        Ok(path_of(directory, seconds))
     }
 
     /// Makes the file durable. `writes` describes its content. Returns the end of the warning.
     fn finish(mut self, engine: &Engine, writes: SavedWrites) -> String {
-        self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
-        let has_file = matches!(self.output, Output::Open(_) | Output::Incomplete(_));
-        let published = has_file.then(|| self.publish(engine, writes));
+        self.with_file(DiscardedFile::commit);
+        let (published, failure) = match std::mem::replace(&mut self.output, Output::Unopened) {
+            Output::Unopened => (None, None),
+            Output::Open(file) => (Some(self.publish(engine, file, writes, true)), None),
+            Output::Incomplete(file, error) => (Some(self.publish(engine, file, writes, false)), Some(error)),
+            Output::Failed(error) => (None, Some(error)),
+        };
         let mut text = String::new();
         for (number, key) in self.named_keys.iter().enumerate() {
             text.push_str(if number == 0 { ", for example of the keys " } else { ", " });
             push_quoted(&mut text, key);
         }
         // Writing to a string cannot fail.
-        let _ = match (&self.output, published) {
-            (Output::Failed(error), _) => write!(text, ". They cannot be saved to a file: {error}"),
-            (_, None) => Ok(()),
-            (_, Some(Err(error))) => write!(text, ". {} cannot be renamed: {error}", self.temporary.display()),
-            (Output::Incomplete(error), Some(Ok(path))) => {
+        let _ = match (failure, published) {
+            (Some(error), None) => write!(text, ". They cannot be saved to a file: {error}"),
+            (None, None) => Ok(()),
+            (_, Some(Err(error))) => {
+                write!(text, ". {} cannot be renamed: {error}", self.directory.join(&self.temporary).display())
+            }
+            (Some(error), Some(Ok(path))) => {
                 write!(text, ". They cannot be saved to a file: {} is incomplete: {error}", path.display())
             }
-            (_, Some(Ok(path))) => write!(
+            (None, Some(Ok(path))) => write!(
                 text,
                 ". {} has them as commands. Compare them with the data of the new primary before you repeat them: \
                  redis-cli -h HOST -p PORT --pipe < FILE",
@@ -297,7 +295,8 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
                     );
                 }
                 Err(error) => {
-                    found.remove_file();
+                    // This removes the incomplete file, whose name the next file needs.
+                    drop(found);
                     let bytes = history.end.offset - offset;
                     warn_inexact(&format_args!("It lacks {bytes} bytes of the replication stream, but {error}"));
                 }
@@ -337,18 +336,6 @@ fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, sinc
 mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
-
-    #[test]
-    fn two_servers_choose_different_names_before_either_renames_its_file() {
-        let directory = std::env::temp_dir().join(format!("cairn-discarded-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
-        clock::SIMULATED_MS.set(Some(7000));
-        fs::write(path_of(&directory, 8), "writes").unwrap();
-        assert_eq!([(); 2].map(|()| claim_seconds(&directory).unwrap()), [7, 9]);
-        assert_eq!(fs::read(path_of(&directory, 8)).unwrap(), b"writes");
-        fs::remove_dir_all(&directory).unwrap();
-        assert!(claim_seconds(&directory).is_err());
-    }
 
     /// Otherwise the next attempt would only cut the stream, although the operator has asked for a full sync.
     #[test]

@@ -7,9 +7,8 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use cairn_search::Definitions;
 
@@ -22,7 +21,7 @@ use crate::engine::catalog::Catalog;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::full_sync::{FullSync, FullSyncs};
 use crate::engine::replication::replication_stream::ReplicationCursor;
-use crate::engine::temporary_files::unlinked_file;
+use crate::engine::temporary_files;
 use crate::log::checkpoint::Pacer;
 use crate::persistence::live_reader::LiveReader;
 use crate::persistence::slot_history::LogHistory;
@@ -74,12 +73,9 @@ impl Write for RdbOutput<'_> {
 
 const NAMED_KEY_BYTES_MAX: usize = 200;
 
-/// Number of the next temporary file. Full syncs with different content can run at the same time.
-static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
-
 fn temporary_file() -> io::Result<File> {
-    let name = format!("temp-full-sync-{}-{}.rdb", std::process::id(), NEXT_FILE.fetch_add(1, Ordering::Relaxed));
-    unlinked_file(Path::new(&name)).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
+    temporary_files::temporary_file()
+        .map_err(|error| io::Error::new(error.kind(), format!("a temporary file: {error}")))
 }
 
 /// Sets the start of the full sync, and writes an RDB file for it. `write_keys` adds the keys.

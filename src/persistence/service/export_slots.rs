@@ -1,18 +1,17 @@
 //! Writes the keys of some slots as commands, for the target of an atomic move, or to a file.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::PersistenceService;
 use crate::base::slot_set::SlotSet;
-use crate::base::{clock, directory};
 use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::replication_stream::ReplicationCursor;
 use crate::execution::slot_filter::write_select;
+use crate::log::disk::Disk;
+use crate::persistence::discarded_file::DiscardedFile;
 use crate::persistence::live_reader::{KeyEncoder, LiveReader};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 use crate::resp::write_command;
@@ -106,26 +105,15 @@ impl PersistenceService {
     /// Writes the commands that rebuild the slots to a new file in the data directory, and returns its path. After an
     /// error, no file remains.
     pub fn save_discarded_keys(&self, slots: &SlotSet) -> io::Result<PathBuf> {
-        let mut seconds = clock::unix_ms() / 1000;
-        let (path, file) = loop {
-            let path = self.directory.join(format!("discarded-keys-{seconds}.aof"));
-            match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
-                created => break (path, created?),
-            }
-        };
-        let written = self.write_commands(slots, &file).and_then(|()| directory::sync_name(&path));
-        // If the incomplete file stays, it only needs space.
-        written.inspect_err(|_| drop(fs::remove_file(&path))).map(|()| path)
-    }
-
-    fn write_commands(&self, slots: &SlotSet, file: &File) -> io::Result<()> {
+        let name_of = |seconds| format!("discarded-keys-{seconds}.aof");
+        let open_directory = || Ok(Disk::existing(&self.directory)?.with_file_mode(0o600));
+        let (mut file, seconds) = DiscardedFile::create_dated(open_directory, name_of)?;
         let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
-        let (reader, mut out) = (self.new_command_reader(slots), BufWriter::new(file));
+        let reader = self.new_command_reader(slots);
         let _observer = engine.change_feeds(|feeds| feeds.add_observer(reader.clone()));
         let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
-        reader.read(&engine.keyspace, &mut pacer, &mut |commands, _| out.write_all(commands))?;
-        out.flush().and_then(|()| file.sync_all())
+        reader.read(&engine.keyspace, &mut pacer, &mut |commands, _| file.add_encoded(commands))?;
+        file.commit().map(|()| self.directory.join(name_of(seconds)))
     }
 
     fn new_command_reader(&self, slots: &SlotSet) -> Arc<LiveReader> {

@@ -12,17 +12,17 @@
 //! After a crash between the two steps, the server completes the second step when it starts again.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use super::manifest::AofManifest;
 use crate::base::directory;
 use crate::base::quoting::{escape, quote};
+use crate::log::disk::Disk;
+use crate::log::pending_file;
 
 /// Suffix of the original file after the import.
 pub const BACKUP_SUFFIX: &str = ".before-cairn";
-const TEMPORARY_SUFFIX: &str = ".new";
 
 /// First line of the notice that replaces an imported file. Cairn recognizes the notice by this line. Redis 7 reads the
 /// line as a comment, both in a manifest and in a command file. Older versions have no comments and refuse the file.
@@ -49,9 +49,8 @@ pub fn read_state(first_file: &Path) -> io::Result<ImportState> {
     if is_notice(first_file)? || is_manifest(first_file) && is_notice_in_manifest(first_file)? {
         return Ok(ImportState::Imported);
     }
-    let file = |path: &Path| path.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
-    match file(&with_suffix(first_file, BACKUP_SUFFIX)) {
-        Ok(backup) if backup == file(first_file)? => Ok(ImportState::Importing),
+    match directory::is_same_file(first_file, &with_suffix(first_file, BACKUP_SUFFIX)) {
+        Ok(true) => Ok(ImportState::Importing),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(ImportState::NotImported),
     }
@@ -80,20 +79,15 @@ fn is_notice_in_manifest(manifest: &Path) -> io::Result<bool> {
 pub fn mark_importing(first_file: &Path) -> io::Result<()> {
     let backup = with_suffix(first_file, BACKUP_SUFFIX);
     match fs::remove_file(&backup) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => fs::hard_link(first_file, &backup)?,
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => directory::hard_link(first_file, &backup),
     }
-    directory::sync_name(first_file)
 }
 
 /// Records that the import is complete. Call [`mark_importing`] first, and sync the imported data set to disk.
 pub fn mark_imported(first_file: &Path) -> io::Result<()> {
-    let text = notice_text(first_file)?;
-    let new = with_suffix(first_file, TEMPORARY_SUFFIX);
-    let mut file = File::create(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    directory::rename(&new, first_file)
+    let (text, (disk, name)) = (notice_text(first_file)?, Disk::containing(first_file)?);
+    Ok(pending_file::replace(&disk, &name, |file| file.write_all(text.as_bytes()))?)
 }
 
 /// Returns the notice that replaces `first_file` after the import. The notice has comments for the user, and then an

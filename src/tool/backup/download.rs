@@ -1,6 +1,5 @@
 //! Gets an RDB file from a server by a full sync, and stores the keys of some slots.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::time::Duration;
@@ -109,7 +108,8 @@ impl Download<'_> {
             return Err(Failure::Temporary(format!("{address} has sent no data set").into()));
         }
         let failed = |error| Failure::Permanent(ToolError::file(&path, error));
-        let (mut file, mut used) = (HashedFile::new(manifest::create_file(&path).map_err(failed)?), SlotSet::default());
+        let mut file = HashedFile::new(manifest::create_file(self.directory, &name).map_err(failed)?);
+        let mut used = SlotSet::default();
         let keeps = |key: &[u8]| {
             let slot = SlotId::of_key(key);
             if slots.contains(slot) {
@@ -117,7 +117,7 @@ impl Download<'_> {
             }
             slots.contains(slot)
         };
-        let copied = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
+        let keys = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
             CopyError::Write(error) => failed(error),
             // The reader reports `NotRdb` if the data ends within the header.
             CopyError::Read(error)
@@ -128,14 +128,10 @@ impl Download<'_> {
                 )
             }
             CopyError::Read(error) => Failure::Permanent(format!("{address}: {error}").into()),
-        });
-        match copied.and_then(|keys| file.file.sync_all().map(|()| keys).map_err(failed)) {
-            Ok(keys) => {
-                let (bytes, sha256) = file.finish();
-                Ok((Part { file: name, node: self.address, slots, keys, bytes, sha256 }, used))
-            }
-            Err(failure) => fs::remove_file(&path).map_err(failed).and(Err(failure)),
-        }
+        })?;
+        file.file.commit().map_err(failed)?;
+        let (bytes, sha256) = file.finish();
+        Ok((Part { file: name, node: self.address, slots, keys, bytes, sha256 }, used))
     }
 }
 

@@ -1,8 +1,6 @@
 //! The file backup.json, which lists the RDB files of a backup. docs/backup.md has its format.
 
-use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -10,6 +8,8 @@ use sha2::{Digest, Sha256};
 
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::log::disk::Disk;
+use crate::log::pending_file::PendingFile;
 use crate::tool::error::ToolError;
 
 pub(super) const FILE_NAME: &str = "backup.json";
@@ -46,8 +46,8 @@ pub(super) fn is_part_name(name: &str) -> bool {
 }
 
 /// Creates a file that only its owner can read. Fails if it exists.
-pub(super) fn create_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+pub(super) fn create_file(directory: &Path, name: &str) -> io::Result<PendingFile> {
+    PendingFile::create_new(Box::new(Disk::existing(directory)?.with_file_mode(0o600)), name)
 }
 
 /// Reads ranges of the form `[[first, last], ...]`. redis-cli writes a single slot as `[slot]`.
@@ -119,14 +119,14 @@ impl Manifest {
 }
 
 /// A file whose length and checksum are computed while it is read or written.
-pub(super) struct HashedFile {
-    pub file: File,
+pub(super) struct HashedFile<F> {
+    pub file: F,
     hasher: Sha256,
     bytes: u64,
 }
 
-impl HashedFile {
-    pub fn new(file: File) -> HashedFile {
+impl<F> HashedFile<F> {
+    pub fn new(file: F) -> HashedFile<F> {
         HashedFile { file, hasher: Sha256::new(), bytes: 0 }
     }
 
@@ -142,13 +142,13 @@ impl HashedFile {
     }
 }
 
-impl Read for HashedFile {
+impl<F: Read> Read for HashedFile<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.file.read(into).map(|count| self.add(&into[..count]))
     }
 }
 
-impl Write for HashedFile {
+impl<F: Write> Write for HashedFile<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes).map(|count| self.add(&bytes[..count]))
     }

@@ -1,18 +1,19 @@
 //! The directory of a backup while it is written. The temporary file of the manifest is created first, and serves as a lock.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
 use super::manifest::{self, Manifest};
 use crate::base::directory;
+use crate::log::pending_file::PendingFile;
 
 const TEMPORARY_NAME: &str = "backup.json.new";
 
 /// If this is dropped before [`UnfinishedBackup::finish`] has succeeded, it removes the files of the backup.
 pub(super) struct UnfinishedBackup<'p> {
     directory: &'p Path,
-    temporary: File,
+    temporary: PendingFile,
     is_finished: bool,
 }
 
@@ -21,26 +22,21 @@ impl UnfinishedBackup<'_> {
     pub fn begin(directory: &Path) -> io::Result<UnfinishedBackup<'_>> {
         let in_use = || io::Error::other("another backup uses this directory");
         directory::create(directory)?;
-        let path = directory.join(TEMPORARY_NAME);
-        let temporary = match manifest::create_file(&path) {
+        let temporary = match manifest::create_file(directory, TEMPORARY_NAME) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(in_use()),
             created => created?,
         };
         if directory.join(manifest::FILE_NAME).exists() {
-            fs::remove_file(path)?;
             return Err(in_use());
         }
         Ok(UnfinishedBackup { directory, temporary, is_finished: false })
     }
 
-    /// Writes the manifest, and makes the names of all files durable.
+    /// Writes the manifest. The files of its parts must be durable.
     pub fn finish(mut self, manifest: &Manifest) -> io::Result<()> {
         assert_eq!(manifest.check_slots(), Ok(()));
-        let path = self.directory.join(TEMPORARY_NAME);
         self.temporary.write_all(manifest.encode().as_bytes())?;
-        self.temporary.sync_all()?;
-        directory::sync_name(&path)?;
-        directory::rename(&path, &self.directory.join(manifest::FILE_NAME))?;
+        self.temporary.commit_as(manifest::FILE_NAME)?;
         self.is_finished = true;
         Ok(())
     }
@@ -54,7 +50,7 @@ impl Drop for UnfinishedBackup<'_> {
         }
         let names = fs::read_dir(self.directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
         let parts = names.filter(|name| name.to_str().is_some_and(manifest::is_part_name));
-        for name in parts.chain([manifest::FILE_NAME.into(), TEMPORARY_NAME.into()]) {
+        for name in parts.chain([manifest::FILE_NAME.into()]) {
             let _ = fs::remove_file(self.directory.join(name));
         }
     }

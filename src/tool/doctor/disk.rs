@@ -1,6 +1,6 @@
 //! Checks the file system of the data directory, and measures its speed. If the log has its own disk, checks that disk.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::{DoctorArguments, Finding};
 use crate::base::{clock, directory, random};
 use crate::config::Config;
 use crate::config::choices::Choice;
-use crate::log::disk::Disk;
+use crate::log::disk::{self, Disk};
 use crate::log::storage::Storage;
 use crate::persistence::LOG_DIRECTORY;
 use crate::tool::shell::shell_word;
@@ -104,10 +104,7 @@ fn examine(config: &Config, dir: &Path, next_step: &str) -> io::Result<Vec<Findi
 
 /// Returns the speed of long writes in MB a second, and the median time of a small synced write in milliseconds.
 fn measure(dir: &Path) -> io::Result<(u64, f64)> {
-    let path = dir.join(format!("temp-doctor-{}", random::hex_id(8)));
-    let file = File::create_new(&path)?;
-    // Without a name, the file disappears even if this process is killed.
-    fs::remove_file(&path)?;
+    let file = disk::unnamed_file(dir)?;
     let mut megabyte = vec![0; 1 << 20];
     random::entropy(&mut megabyte);
     let synced_nanos = |bytes: &[u8], count: u64| {

@@ -236,7 +236,10 @@ fn attempts_that_a_kill_ends_leave_one_file_of_discarded_writes() {
         assert_discarded(&old, "SELECT 0\nINCR a");
         old.kill();
         // This is the state after a kill that comes just after the file of discarded writes has got its name.
-        std::fs::remove_file(directory.path("cairn-log/reported-loss")).unwrap();
+        let file = directory.path("cairn-log/loss-notes");
+        let mut notes = crate::discarded_writes::loss_notes(&file);
+        assert!(notes.reported.take().is_some());
+        std::fs::write(file, cairn::log::record_file::encode("", &notes.encode()).unwrap()).unwrap();
         old = Server::start_on(&directory, OPTIONS);
         check(&mut old.client(), next_write);
     }

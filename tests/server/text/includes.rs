@@ -4,6 +4,7 @@ use std::fs;
 
 use cairn::config::directive::FILE_ONLY;
 use cairn::config::{self, CommandLine, Config, ConfigFile, RewriteOptions};
+use cairn::log::pending_file::replace_user_file;
 
 use super::{restart_from_file, seeded};
 use crate::support::{DataDirectory, Random, Reply, Server, check};
@@ -40,7 +41,7 @@ fn values_survive_a_rewrite_wherever_the_include_is() {
         files.iter().for_each(|(name, text)| fs::write(directory.path(name), text).unwrap());
         let (unchanged, changed) = (load(&file), config::load_text(&lines()).unwrap());
         for config in [&unchanged, &changed, &changed, &unchanged] {
-            config::rewrite_file(&file, config, RewriteOptions::default())
+            config::rewrite_file(&file, config, RewriteOptions::default(), replace_user_file)
                 .unwrap_or_else(|error| panic!("{error}: {files:?}"));
             let read = load(&file);
             for directive in config::DIRECTIVES.iter().filter(|directive| !directive.has_flag(FILE_ONLY)) {
@@ -60,7 +61,7 @@ fn relative_includes_name_the_same_files_after_a_change_of_dir() {
         fs::write(&file.path, format!("dir {}\ninclude {name}\n", directory.path("").display())).unwrap();
         let config = load(&file);
         assert!(config.dir.ends_with("data") && config.rename_command.len() == 1);
-        config::rewrite_file(&file, &config, RewriteOptions::default()).unwrap();
+        config::rewrite_file(&file, &config, RewriteOptions::default(), replace_user_file).unwrap();
         assert_eq!(load(&file), config);
     }
 }

@@ -9,8 +9,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
 use cairn::config::directive::DirectiveKind;
-use cairn::replication::history::StreamPoint;
-use cairn::replication::loss_file::{LossFile, SavedWrites};
+use cairn::replication::history::{Loss, StreamPoint};
+use cairn::replication::loss_file::{LossFile, LossNotes, SavedWrites};
 
 use crate::support::{Client, DataDirectory, Random, Reply, Server, seed_from_environment, start_cluster, wait_until};
 
@@ -104,27 +104,30 @@ fn changed_commands_of_moves_are_refused_or_read_back_equal() {
 }
 
 #[test]
-fn lines_of_loss_files_are_refused_or_read_back_equal() {
-    assert!(round_trips::loss_file(round_trips::LOSS_FILE.as_bytes()));
+fn loss_notes_are_refused_or_read_back_equal() {
+    assert!(round_trips::loss_notes(round_trips::LOSS_NOTES.as_bytes()));
+    assert!(round_trips::records(round_trips::RECORDS.as_bytes()));
     let (mut random, mut accepted) = (seeded(), 0);
     for _ in 0..2000 {
         let [seconds, first, second] = [0; 3].map(|_| random.next() >> random.below(64));
         let end = StreamPoint { id: format!("{:040x}", random.next()), offset: second };
+        let reported = Some(LossNotes::loss_line(Loss::From(first), &end));
         let writes = match random.chance(50) {
             true => SavedWrites::FromBacklog { start: first, end },
             false => SavedWrites::FromLog { since_ms: first, records: second },
         };
         let file = LossFile { seconds, writes };
-        let line = LossFile::encode(Some(&file));
-        assert_eq!(LossFile::decode(&line), Some(file));
+        let line = file.encode();
+        let notes = LossNotes { replicated_ms: 1 + first % 10u64.pow(13), reported, last_file: Some(file) };
+        assert_eq!(LossNotes::decode(&notes.encode()), notes);
         assert_eq!(LossFile::decode(&line[..random.below(line.len())]), None);
         // Keep the length, because the parser refuses all other lengths.
-        let (mut text, piece) = (line.into_bytes(), random.pick(PIECES));
+        let (mut text, piece) = (notes.encode().into_bytes(), random.pick(PIECES));
         let removed_at = random.below(text.len() - piece.len());
         text.drain(removed_at..removed_at + piece.len());
         let at = if random.chance(50) { removed_at } else { random.below(text.len()) };
         text.splice(at..at, piece.iter().copied());
-        accepted += usize::from(round_trips::loss_file(&text));
+        accepted += usize::from(round_trips::loss_notes(&text));
     }
     assert!((50..1900).contains(&accepted), "{accepted}");
 }

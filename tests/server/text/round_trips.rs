@@ -11,7 +11,8 @@ use cairn::cluster::node::flag;
 use cairn::cluster::{ClusterState, Settings};
 use cairn::config::{self, CommandLine, Config, ConfigFile, CurrentUsers, LoadError, RewriteOptions};
 use cairn::execution::acl_check::{describe_user_line, rule_context};
-use cairn::replication::loss_file::LossFile;
+use cairn::log::record_file;
+use cairn::replication::loss_file::LossNotes;
 use cairn::replication::stream_parser;
 use cairn::resp::parser;
 use cairn::tool::backup::manifest::Manifest;
@@ -35,8 +36,11 @@ pub const BACKUP_MANIFEST: &str = r#"{"format":1,"time_ms":5,"parts":[
 pub const SYNC_COMMAND: &str = "\
     ESTABLISH SOURCE 1111111111111111111111111111111111111111 NAME 2222222222222222222222222222222222222222 \
     SLOTSRANGE 0 10 20 20 100 200 300 400 500 600 700 800 900 1000 1100 1200 1300 1400 1500 1600 1700 1800";
-pub const LOSS_FILE: &str =
-    "00000000001700000000 1111111111111111111111111111111111111111 00000000000000000085 00000000000000000109\n";
+pub const LOSS_NOTES: &str = "\
+    01700000000000\n1111111111111111111111111111111111111111 00000000000000000085 00000000000000000109\n\
+    00000000001700000000 1111111111111111111111111111111111111111 00000000000000000085 00000000000000000109\n";
+/// Two records with the salt "1234".
+pub const RECORDS: &str = "cbf4392656789\0cbf4392656789\0\0";
 
 fn load_configuration(mut text: &[u8]) -> Result<Config, LoadError> {
     config::load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text).map(|loaded| loaded.config)
@@ -123,12 +127,26 @@ pub fn nodes_file(text: &[u8]) -> bool {
     true
 }
 
-/// The line of `last-loss-file` keeps its length and its values when it is written again.
-pub fn loss_file(text: &[u8]) -> bool {
-    let Some(file) = LossFile::decode(&String::from_utf8_lossy(text)) else { return false };
-    let written = LossFile::encode(Some(&file));
-    assert_eq!((written.len(), LossFile::decode(&written)), (LOSS_FILE.len(), Some(file)), "{}", text.escape_ascii());
-    true
+/// The notes of `loss-notes` fit into a record, and keep their values. Returns true if the text has all three notes.
+pub fn loss_notes(text: &[u8]) -> bool {
+    let notes = LossNotes::decode(&String::from_utf8_lossy(text));
+    let record = record_file::encode("", &notes.encode()).expect("a text without zero bytes");
+    assert!(record.len() <= 512, "{}", text.escape_ascii());
+    assert_eq!(record_file::decode("", &record).map(LossNotes::decode).next().as_ref(), Some(&notes));
+    notes.replicated_ms > 0 && notes.reported.is_some() && notes.last_file.is_some()
+}
+
+/// The valid records of a file are exactly its first bytes.
+pub fn records(content: &[u8]) -> bool {
+    let mut written = Vec::new();
+    for text in record_file::decode("1234", content) {
+        written.extend(record_file::encode("1234", text).expect("a text without zero bytes"));
+        written.pop();
+    }
+    // The zero byte of the last record can be missing.
+    let has_records = written.pop().is_some();
+    assert!(content.starts_with(&written), "{}", content.escape_ascii());
+    has_records
 }
 
 pub fn backup_manifest(text: &[u8]) -> bool {

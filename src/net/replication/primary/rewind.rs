@@ -3,14 +3,13 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::keepalive::Keepalive;
 use super::{ConnectAttempt, PrimarySocket};
-use crate::engine::temporary_files::unlinked_file;
+use crate::engine::temporary_files::temporary_file;
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;
@@ -22,10 +21,6 @@ use crate::replication::slot_copy::{CopyDecoder, Frame};
 struct Transfer {
     copy_socket: PrimarySocket,
     files: RewindFiles<File>,
-}
-
-fn temporary_file() -> Result<File, RewindError> {
-    Ok(unlinked_file(&PathBuf::from(format!("temp-rewind-{}", std::process::id())))?)
 }
 
 impl ConnectAttempt<'_> {
@@ -72,7 +67,8 @@ impl ConnectAttempt<'_> {
 
     async fn begin_transfer(&self, rewind: &mut Rewind) -> Result<Transfer, LinkError> {
         self.begin_sync();
-        let files = RewindFiles { missed: temporary_file()?, copy: temporary_file()? };
+        let new_file = || temporary_file().map_err(RewindError::from);
+        let files = RewindFiles { missed: new_file()?, copy: new_file()? };
         let (copy_socket, history, position) = self.request_copy(rewind.plan()).await?;
         rewind.on_copy_offer(position, &history, &self.link.engine.stream_history())?;
         Ok(Transfer { copy_socket, files })

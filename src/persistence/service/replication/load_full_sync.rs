@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::{clock, directory, memory};
 use crate::engine::Engine;
-use crate::engine::temporary_files::unlinked_file;
+use crate::log::disk::unnamed_file;
 use crate::persistence::import;
 use crate::persistence::import::SyncHeader;
 use crate::persistence::load_progress::LoadProgressLogger;
@@ -90,8 +90,8 @@ impl PersistenceService {
 
     /// Writes the full sync to a temporary file, and checks it meanwhile. Needs little memory, even for a large key.
     fn receive_into_file(&self, format: SyncFormat, source: &mut dyn Read) -> Result<File, SyncError> {
-        let (config, name) = (self.engine.config.load(), format!("temp-primary-{}.rdb", std::process::id()));
-        let mut copier = Copier { source, file: unlinked_file(&self.directory.join(name))?, write_error: None };
+        let config = self.engine.config.load();
+        let mut copier = Copier { source, file: unnamed_file(&self.directory)?, write_error: None };
         let mut reader = BufReader::with_capacity(FILE_BUFFER_BYTES, &mut copier);
         let checked = match format {
             SyncFormat::SlotCopy => slot_copy_loader::check(&mut reader, &config),

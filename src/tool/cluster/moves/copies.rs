@@ -2,22 +2,23 @@
 
 use std::fmt::Display;
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::digest::Digest;
-use crate::base::directory;
 use crate::base::file_lock::FileLock;
+use crate::log::disk::Disk;
+use crate::log::pending_file::PendingFile;
+use crate::persistence::discarded_file::DiscardedFile;
 use crate::rdb::RdbReadOptions;
 use crate::rdb::aof::{AofEvent, AofReader};
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::payload::{self, PayloadBuffer};
-use crate::resp::write_command;
 use crate::tool::error::ToolError;
 use crate::types::digest;
 
-/// Name of a file in the working directory. It has a SELECT and a RESTORE for each discarded copy.
+/// Name of a file in the working directory. It has a RESTORE for each discarded copy.
 pub const COPIES_FILE: &str = "discarded-copies.aof";
 /// The length of the file after the last commit of this process. While it has this length, it needs no new check.
 static CHECKED_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -37,8 +38,9 @@ fn digest_of(payload: &[u8]) -> Option<Digest> {
 /// Appends copies to the file. An incomplete command would make all later ones unusable. So copies without a commit
 /// are removed when this value is dropped.
 pub struct CopiesFile {
-    file: FileLock,
-    synced_bytes: u64,
+    file: DiscardedFile,
+    /// This field is dropped last, so the lock also covers the removal.
+    lock: FileLock,
 }
 
 impl CopiesFile {
@@ -49,36 +51,26 @@ impl CopiesFile {
         if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
             println!("Waiting for another move, which uses {COPIES_FILE}.");
         }
-        let file = FileLock::wait_exclusive(file).map_err(failed)?;
-        let synced_bytes = file.file().metadata().map_err(failed)?.len();
-        if synced_bytes != CHECKED_BYTES.load(Ordering::Relaxed) {
-            check_commands(file.file())?;
+        let lock = FileLock::wait_exclusive(file).map_err(failed)?;
+        let file = Disk::existing(Path::new(".")).and_then(|disk| PendingFile::extend(Box::new(disk), COPIES_FILE));
+        let copies = CopiesFile { file: DiscardedFile::new(file.map_err(failed)?), lock };
+        if copies.file.end() != CHECKED_BYTES.load(Ordering::Relaxed) {
+            check_commands(copies.lock.file())?;
         }
-        Ok(CopiesFile { file, synced_bytes })
+        Ok(copies)
     }
 
     /// Appends a copy. `expiry_ms` is a Unix time.
     pub fn add(&mut self, db: &str, key: &[u8], payload: &[u8], expiry_ms: Option<u64>) -> Result<(), ToolError> {
-        let (mut commands, expiry) = (Vec::new(), expiry_ms.unwrap_or(0).to_string());
-        write_command(&mut commands, &["SELECT", db]);
-        write_command(&mut commands, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
-        self.file.file().write_all(&commands).map_err(failed)
+        let expiry = expiry_ms.unwrap_or(0).to_string();
+        self.file.add(db, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]).map_err(failed)
     }
 
     /// Waits until the copies are on the disk, and closes the file.
     pub fn commit(mut self) -> Result<(), ToolError> {
-        let file = self.file.file();
-        file.sync_data().and_then(|()| directory::sync_name(COPIES_FILE.as_ref())).map_err(failed)?;
-        self.synced_bytes = file.metadata().map_err(failed)?.len();
-        CHECKED_BYTES.store(self.synced_bytes, Ordering::Relaxed);
+        self.file.commit().map_err(failed)?;
+        CHECKED_BYTES.store(self.file.end(), Ordering::Relaxed);
         Ok(())
-    }
-}
-
-impl Drop for CopiesFile {
-    fn drop(&mut self) {
-        // If this fails, the next `open` refuses a file with an incomplete command.
-        let _ = self.file.file().set_len(self.synced_bytes);
     }
 }
 
