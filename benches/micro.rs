@@ -82,7 +82,7 @@ fn find_in_a_table(bencher: Bencher, count: u64) {
     bencher.bench_local(|| {
         next = (next + 1) % keys.len();
         let key = &keys[next];
-        table.find(hasher.hash(key), key).map(|at| table.entry(at).value().len())
+        table.find(hasher.hash(key), key).map(|at| table.entry(at).load().map(|entry| entry.value().len()))
     });
 }
 

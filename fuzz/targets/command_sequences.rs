@@ -254,6 +254,7 @@ fn slot_digests(engine: &Engine, id: SlotId) -> Vec<String> {
         let mut cursor = 0;
         while !db.is_empty() && cursor < CURSOR_END {
             cursor = db.scan(cursor as u32, hasher, |entry| {
+                let entry = entry.load().expect("each value is readable");
                 digests.push(format!("{} {:?}", entry.key().escape_ascii(), digest::of_entry(index, entry)));
             });
         }

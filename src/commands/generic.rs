@@ -29,7 +29,7 @@ use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
-use crate::store::{Db, DbIndex, Entry};
+use crate::store::{Db, DbIndex, Entry, StoredEntry};
 use crate::types::features::Feature;
 
 const SAME_OBJECT: ReplyError = ReplyError::new("ERR source and destination objects are the same");
@@ -129,12 +129,13 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
     if only_if_free && cx.keyspace.exists(to) {
         return Ok(false);
     }
-    let links = Links::named_by(cx, from).map(|links| links.lock(cx, from)).transpose()?.map(|links| links.without(to));
+    let links =
+        Links::named_by(cx, from)?.map(|links| links.lock(cx, from)).transpose()?.map(|links| links.without(to));
     let mut effect = copy_effect(cx, args, cx.keyspace.db, links.as_ref())?;
     if let Effect::LogCommands(commands) = &mut effect {
         commands.insert(0, EffectCommand::new(cx.keyspace.db, &[b"DEL", from]));
     }
-    let Some(mut entry) = cx.keyspace.remove(from) else { return Err(ReplyError::NoSuchKey) };
+    let Some(mut entry) = cx.keyspace.take(from)? else { return Err(ReplyError::NoSuchKey) };
     entry.set_lru(cx.keyspace.new_key_lru());
     links.iter().for_each(|links| links.keep_only(&mut entry));
     put_new_key(&mut cx.keyspace, entry.with_new_key(to), to);
@@ -158,7 +159,7 @@ fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex, links: Option<&Link
         return Ok(Effect::Verbatim);
     }
     let is_logged = cx.keyspace.pending_effects.are_logged();
-    let commands = match (cx.keyspace.peek(from).filter(|_| is_logged), links) {
+    let commands = match (cx.keyspace.peek(from).filter(|_| is_logged).map(StoredEntry::load).transpose()?, links) {
         (None, _) => Vec::new(),
         (Some(entry), None) => rebuild_effect(entry, db, to),
         (Some(entry), Some(links)) => {
@@ -204,7 +205,7 @@ pub fn move_key(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let key = args[1];
     let moves = cx.keyspace.exists(key) && (!with_database(&mut cx.keyspace, db, |space| space.exists(key)) || replace);
-    if moves && let Some(mut entry) = cx.keyspace.remove(key) {
+    if moves && let Some(mut entry) = cx.keyspace.take(key)? {
         if replace {
             // Only Valkey 9.2 knows the option.
             cx.keyspace.effect.set(db, &[b"DEL", key]);
@@ -248,11 +249,11 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let taken = with_database(&mut cx.keyspace, db, |space| space.exists(to));
     // `read` updates the access time of the source, even if nothing is copied.
     let mut copied = match cx.keyspace.read(from) {
-        Some(entry) if replace || !taken => Some(entry.clone_with_key(to, access)),
+        Some(entry) if replace || !taken => Some(entry.load()?.clone_with_key(to, access)),
         _ => None,
     };
     if let Some(copied) = &mut copied {
-        let no_links = Links::named_by(cx, from).map(|_| Links::default());
+        let no_links = Links::named_by(cx, from)?.map(|_| Links::default());
         no_links.iter().for_each(|links| links.keep_only(copied));
         cx.keyspace.effect = copy_effect(cx, args, db, no_links.as_ref())?;
         if Feature::has_own_command(copied.view(), [&b"COPY"[..]].into_iter()) {

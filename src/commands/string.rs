@@ -57,8 +57,9 @@ pub fn mget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     cx.reply.array(args.len() - 1);
     for key in &args[1..] {
         // As in Redis, a key with another type counts as missing.
-        if reply_string(cx, key).is_err() {
-            cx.reply.null();
+        match reply_string(cx, key) {
+            Err(ReplyError::WrongType) => cx.reply.null(),
+            result => _ = result?,
         }
     }
     Ok(())
@@ -283,7 +284,10 @@ pub fn delex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 .ok_or(ReplyError::new("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?,
             // Redis does not check the condition if there is no key.
             Ok(None) => KeyCondition::IfPresent,
-            Err(_) => return Err(ReplyError::new("ERR Key should be of string type if conditions are specified")),
+            Err(error) => {
+                return Err(error
+                    .if_wrong_type(ReplyError::new("ERR Key should be of string type if conditions are specified")));
+            }
         },
         _ => return Err(ReplyError::wrong_arity(&cx.command.full_name)),
     };
@@ -425,7 +429,7 @@ pub fn incrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn lcs(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut string = |key: &[u8]| match cx.keyspace.read_string(key) {
         Ok(value) => Ok(value.unwrap_or_default().to_vec()),
-        Err(_) => Err(ReplyError::new("ERR The specified keys must contain string values")),
+        Err(error) => Err(error.if_wrong_type(ReplyError::new("ERR The specified keys must contain string values"))),
     };
     let (first, second) = (string(args[1]), string(args[2]));
     let (first, second) = (first?, second?);

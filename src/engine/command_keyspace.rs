@@ -16,6 +16,8 @@ mod known_keys;
 mod locked_slots;
 mod notifications;
 mod pending_effects;
+#[cfg(test)]
+mod unreadable_tests;
 
 use std::ops::Range;
 
@@ -38,7 +40,25 @@ use crate::store::entry_table::EntryPosition;
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::shared_string::SharedString;
-use crate::store::{DbIndex, DbMut, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
+use crate::store::{
+    DbIndex, DbMut, Entry, Keyspace, RemovedEntry, SlotGuard, StoredEntry, StoredEntryMut, StringEncoding,
+    UnreadableValue, ValueType,
+};
+
+/// A value that a command has loaded stays readable while the command holds its slot.
+const LOADED: &str = "the command has loaded the value";
+
+impl From<UnreadableValue> for ReplyError {
+    fn from(_: UnreadableValue) -> ReplyError {
+        ReplyError::UnreadableValue
+    }
+}
+
+/// Returns the bytes of a string.
+#[inline(always)]
+fn string_of(entry: StoredEntry<'_>) -> Result<&[u8], ReplyError> {
+    if entry.is_string() { Ok(entry.load()?.value()) } else { Err(ReplyError::WrongType) }
+}
 
 /// What happens to the expiry of a key when its value is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -275,7 +295,7 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     #[inline(always)]
-    fn entry(&mut self, location: KeyLocation, at: EntryPosition) -> EntryRef<'_> {
+    fn entry(&mut self, location: KeyLocation, at: EntryPosition) -> StoredEntry<'_> {
         let index = self.db;
         self.slots.slot(location.slot).db_or_empty(index).entry(at)
     }
@@ -305,7 +325,7 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     /// Returns an entry without counting a hit or a miss.
-    pub fn peek(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
+    pub fn peek(&mut self, key: &[u8]) -> Option<StoredEntry<'_>> {
         let (location, at) = self.find(key);
         at.map(|at| self.entry(location, at))
     }
@@ -321,7 +341,12 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Counts the result of a lookup as a hit or a miss, and returns the entry.
     #[inline(always)]
-    fn count_lookup(&mut self, key: &[u8], location: KeyLocation, at: Option<EntryPosition>) -> Option<EntryRef<'_>> {
+    fn count_lookup(
+        &mut self,
+        key: &[u8],
+        location: KeyLocation,
+        at: Option<EntryPosition>,
+    ) -> Option<StoredEntry<'_>> {
         match at {
             Some(at) => {
                 self.stats.keyspace_hits.add(1);
@@ -337,20 +362,20 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Returns an entry for a command that reads it. Counts a hit or a miss, and updates the access time.
     #[inline]
-    pub fn read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
+    pub fn read(&mut self, key: &[u8]) -> Option<StoredEntry<'_>> {
         let (location, at) = self.find(key);
         self.count_lookup(key, location, at)
     }
 
     /// Returns an entry for a command that only shows information about the key. Counts a hit or a miss, but does not
     /// update the access time.
-    pub fn read_no_touch(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
+    pub fn read_no_touch(&mut self, key: &[u8]) -> Option<StoredEntry<'_>> {
         let (location, at) = self.find_no_touch(Intent::Read, key);
         self.count_lookup(key, location, at)
     }
 
     /// Like [`Self::read_no_touch`], but sends no event for a missing key.
-    pub fn inspect(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
+    pub fn inspect(&mut self, key: &[u8]) -> Option<StoredEntry<'_>> {
         let (location, at) = self.find_no_touch(Intent::Read, key);
         let counter = if at.is_some() { &self.stats.keyspace_hits } else { &self.stats.keyspace_misses };
         counter.add(1);
@@ -370,8 +395,8 @@ impl<'a> CommandKeyspace<'a> {
     #[inline]
     pub fn read_string(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         match self.read(key) {
-            Some(entry) if !entry.is_string() => Err(ReplyError::WrongType),
-            entry => Ok(entry.map(|entry| entry.value())),
+            Some(entry) => string_of(entry).map(Some),
+            None => Ok(None),
         }
     }
 
@@ -383,6 +408,7 @@ impl<'a> CommandKeyspace<'a> {
             .slot(location.slot)
             .db_mut(index)
             .rearrange(at.expect("the slot is still locked"), Entry::share_value)
+            .expect(LOADED)
     }
 
     /// Returns a string for a command that will change it.
@@ -390,8 +416,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn string_for_change(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        let entry = self.entry(location, at);
-        if entry.is_string() { Ok(Some(entry.value())) } else { Err(ReplyError::WrongType) }
+        string_of(self.entry(location, at)).map(Some)
     }
 
     // ---- changing -----------------------------------------------------------------------------------------------
@@ -458,7 +483,9 @@ impl<'a> CommandKeyspace<'a> {
     /// Like [`Self::set_string`], without a copy of the bytes.
     pub fn set_shared_string(&mut self, key: &[u8], value: SharedString, expiry: Expiry) {
         let create = |value, expiry_ms, lru| Entry::new_shared(key, value, expiry_ms, lru);
-        if let Some(old_type) = self.insert_or_replace(key, value, expiry, create, Entry::set_shared_value) {
+        if let Some(old_type) =
+            self.insert_or_replace(key, value, expiry, create, |entry, value| entry.set_shared_value(value))
+        {
             self.notify_replaced(key, old_type, ValueType::String);
         }
     }
@@ -484,19 +511,19 @@ impl<'a> CommandKeyspace<'a> {
         value: V,
         expiry: Expiry,
         create: impl FnOnce(V, Option<u64>, u32) -> Entry,
-        replace: impl FnOnce(&mut Entry, V),
+        replace: impl FnOnce(&mut StoredEntryMut<'_>, V),
     ) -> Option<ValueType> {
         let (location, at) = self.find_no_touch(Intent::Write, key);
         let (clock, stats, is_use) = (self.access_clock, self.stats, self.note_lookup(location));
         let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
-            Some(at) => db.update(at, |entry| {
+            Some(at) => db.overwrite(at, |mut entry| {
                 old_type = Some(entry.view().value_type());
                 // Read the access clock first, and write it last. A read of the header would wait for earlier writes.
                 let old = entry.view();
                 let lru = if is_use { key_uses::clock_after_use(clock, &stats.key_uses, old) } else { old.lru() };
-                replace(entry, value);
+                replace(&mut entry, value);
                 match expiry {
                     Expiry::Clear => entry.set_expiry(None),
                     Expiry::Keep => {}
@@ -529,13 +556,9 @@ impl<'a> CommandKeyspace<'a> {
         let (location, at) = self.find_for(Intent::Write, key);
         let clock = self.access_clock;
         let mut db = self.db_for_change(location);
-        let old = at.map(|at| db.entry(at));
-        if old.is_some_and(|entry| !entry.is_string()) {
-            return Err(ReplyError::WrongType);
-        }
-        let value = rewrite(old.map(|entry| entry.value()))?;
+        let value = rewrite(at.map(|at| string_of(db.entry(at))).transpose()?)?;
         match at {
-            Some(at) => db.update(at, |entry| entry.set_value(value.as_ref(), encoding)),
+            Some(at) => db.overwrite(at, |mut entry| entry.set_value(value.as_ref(), encoding)),
             None => {
                 db.insert(location.hash, Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()));
                 self.notify(notify::NEW, "new", key);
@@ -571,16 +594,12 @@ impl<'a> CommandKeyspace<'a> {
             self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range });
         }
         let mut db = self.slots.slot(location.slot).db_mut(index);
-        let old = at.map(|at| db.entry(at));
-        if old.is_some_and(|entry| !entry.is_string()) {
-            return Err(ReplyError::WrongType);
-        }
-        let old_len = old.map_or(0, |entry| entry.value().len());
+        let old_len = at.map(|at| string_of(db.entry(at))).transpose()?.map_or(0, <[u8]>::len);
         let (is_new, grew) = (at.is_none(), at.is_none() || old_len < len);
         let at = at.unwrap_or_else(|| {
             db.insert(location.hash, Entry::new_string(key, b"", None, StringEncoding::Raw, clock.for_new_key()))
         });
-        let (changes, result) = db.update(at, |entry| edit(entry.resize_value(len.max(old_len)), grew));
+        let (changes, result) = db.update(at, |entry| edit(entry.resize_value(len.max(old_len)), grew))?;
         if is_new {
             self.notify(notify::NEW, "new", key);
         }
@@ -592,25 +611,31 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     /// Removes a key and returns its entry.
-    pub fn remove(&mut self, key: &[u8]) -> Option<Entry> {
+    pub fn remove(&mut self, key: &[u8]) -> Option<RemovedEntry> {
         let (location, at) = self.find_for(Intent::Write, key);
         let entry = self.db_for_change(location).remove(at?);
         self.signal_modified_key(location, key);
         Some(entry)
     }
 
+    /// Removes a key that the command has looked up, and returns its value. After an error, the key still exists.
+    pub fn take(&mut self, key: &[u8]) -> Result<Option<Entry>, UnreadableValue> {
+        self.found_entry(key).map(StoredEntry::load).transpose()?;
+        self.remove(key).map(RemovedEntry::load).transpose()
+    }
+
     /// Stores an entry as the new value of its key. An existing key keeps its access clock. Returns the old entry.
-    pub fn put(&mut self, mut entry: Entry) -> Option<Entry> {
+    pub fn put(&mut self, mut entry: Entry) -> Option<RemovedEntry> {
         // With LRM, this change is a use, and `entry` has the current time.
         if !self.shared_keyspace.access_clocks_ignore_reads() {
-            let lru = self.peek(entry.view().key()).map_or(entry.view().lru(), EntryRef::lru);
+            let lru = self.peek(entry.view().key()).map_or(entry.view().lru(), StoredEntry::lru);
             entry.set_lru(lru);
         }
         self.put_with_clock(entry)
     }
 
     /// Like [`Self::put`], but the key gets the access clock of `entry`.
-    pub fn put_with_clock(&mut self, entry: Entry) -> Option<Entry> {
+    pub fn put_with_clock(&mut self, entry: Entry) -> Option<RemovedEntry> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
         let (location, at) = self.find_no_touch(Intent::Write, &key);
@@ -633,7 +658,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn set_expiry(&mut self, key: &[u8], expiry_ms: Option<u64>) -> bool {
         let (location, at) = self.find(key);
         let Some(at) = at else { return false };
-        self.db_for_item_change(location).update(at, |entry| entry.set_expiry(expiry_ms));
+        self.db_for_item_change(location).overwrite(at, |mut entry| entry.set_expiry(expiry_ms));
         if let Some(expiry_ms) = expiry_ms {
             self.track_expiry(key, expiry_ms);
         }

@@ -162,7 +162,7 @@ impl<'b> Prefetcher<'b> {
                             entry.prefetch_collection();
                             entry.is_large()
                         }
-                        Some(step) => entry.large_collection().prefetch_step(&mut target.hint, step),
+                        Some(step) => entry.prefetch_step(&mut target.hint, step),
                     });
                     is_unfinished |= target.has_next_step;
                 }

@@ -217,7 +217,10 @@ impl ScratchKeyspace {
         for index in 0..databases {
             let db = guard.take_db(index);
             if outcome.is_ok() {
-                db.table().visit_range(0, CURSOR_END, self.engine.keyspace.hasher(), |entry| visit(index, entry));
+                db.table().visit_range(0, CURSOR_END, self.engine.keyspace.hasher(), |entry| match entry.load() {
+                    Ok(entry) => visit(index, entry),
+                    Err(error) => outcome = Err(error.to_string().into()),
+                });
             }
         }
         outcome

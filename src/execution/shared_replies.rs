@@ -18,7 +18,7 @@ fn can_attach(cx: &Cx<'_>) -> bool {
 #[inline(never)]
 pub fn reply_string_part(cx: &mut Cx<'_>, key: &[u8], part: Range<usize>) {
     let may_attach = part.len() >= ATTACHED_BYTES_MIN && can_attach(cx);
-    let value = cx.keyspace.found_entry(key).expect("the slot is still locked").value();
+    let value = cx.keyspace.loaded_entry(key).expect("the slot is still locked").value();
     // A small part is copied. If it were shared, the next change of the key would copy the whole string.
     if !may_attach || part.len() < value.len() / 2 {
         return cx.reply.bulk(&value[part]);
@@ -39,7 +39,8 @@ pub(super) fn share_script_reply(cx: &mut Cx<'_>, start: usize, keys: &[&[u8]]) 
 
 #[cold]
 fn replace_copies(cx: &mut Cx<'_>, start: usize, keys: &[&[u8]]) {
-    let string_of = |key| Some((key, cx.keyspace.found_entry(key).filter(|entry| entry.is_string())?.value()));
+    let string_of =
+        |key| Some((key, cx.keyspace.found_entry(key).filter(|entry| entry.is_string())?.load().ok()?.value()));
     let strings = keys.iter().copied().filter_map(string_of).filter(|(_, value)| value.len() >= ATTACHED_BYTES_MIN);
     let strings: Vec<_> = strings.take(COMPARED_STRINGS_MAX).collect();
     if strings.is_empty() {

@@ -233,6 +233,7 @@ impl TestServer {
                 let mut cursor = 0;
                 while cursor < CURSOR_END {
                     cursor = db.scan(cursor as u32, keyspace.hasher(), |entry| {
+                        let entry = entry.load().expect("each value is readable");
                         let (value, encoding) = (entry.value().to_vec(), entry.encoding_name());
                         let stored = StoredKey { value, expiry_ms: entry.expiry_ms(), encoding };
                         keys.insert((index, entry.key().to_vec()), stored);

@@ -36,7 +36,7 @@ use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::{
     DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink, UnreadItems, ValueReader,
 };
-use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
+use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard, StoredEntry};
 use crate::types::features::Feature;
 use crate::types::{Form, LargeKey};
 
@@ -328,17 +328,19 @@ impl LiveReader {
         }
     }
 
-    /// Encodes the small entries. Returns the keys of the large entries.
-    fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<(LargeKey, UnreadItems)> {
+    /// Encodes the small entries. Returns the keys of the large entries. An unreadable value fails the whole read.
+    fn add_small_keys(&self, db: DbIndex, entries: Vec<StoredEntry<'_>>) -> Vec<(LargeKey, UnreadItems)> {
         let (mut large_keys, form) = (Vec::new(), self.output.encoder.form());
-        entries.retain(|entry| {
-            if let Some(feature) = Feature::of_entry(*entry) {
+        let entries = entries.into_iter().filter_map(|entry| {
+            let entry = entry.load().map_err(|error| self.output.spool.fail(io::Error::other(error))).ok()?;
+            if let Some(feature) = Feature::of_entry(entry) {
                 self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
             }
-            let Some(large_key) = LargeKey::begin(db, *entry, form) else { return true };
+            let Some(large_key) = LargeKey::begin(db, entry, form) else { return Some(entry) };
             large_keys.push(large_key);
-            false
+            None
         });
+        let entries: Vec<_> = entries.collect();
         if !entries.is_empty() {
             let mut bytes = Vec::with_capacity(entries.len() * ITEM_BYTES);
             self.output.encoder.keys(db, &entries, &mut bytes);
@@ -365,7 +367,8 @@ impl LiveReader {
                 held: Mutex::default(),
             });
             let reader = (slot.db_mut(index))
-                .rearrange(at, |entry| ValueReader::new(entry, items, output.clone(), self.memory.clone()));
+                .rearrange(at, |entry| ValueReader::new(entry, items, output.clone(), self.memory.clone()))
+                .expect("the slot was locked since the value was loaded");
             let value = Arc::new(LargeValue { slot: id, hash, reader, output });
             progress.values.entry((index, hash)).or_default().push(value.clone());
             self.large_values.lock().push_back(value);
@@ -384,7 +387,7 @@ impl LiveReader {
         let Some(values) = progress.values.get_mut(&(key.db, value.hash)) else { return true };
         let Some(index) = values.iter().position(|other| Arc::ptr_eq(other, value)) else { return true };
         let outcome = find(slot, key, value.hash)
-            .and_then(|at| slot.db_mut(key.db).rearrange(at, |entry| value.reader.advance(entry, bytes).ok()));
+            .and_then(|at| slot.db_mut(key.db).rearrange(at, |entry| value.reader.advance(entry, bytes).ok()).ok()?);
         match outcome {
             Some(false) => return false,
             Some(true) => value.output.items.lock().release_early(u128::MAX),
@@ -433,7 +436,10 @@ impl LiveReader {
                 && let Some(at) = find(slot, key, value.hash)
                 && let Some(entry) = slot.db(key.db).map(|db| db.entry(at)).filter(|entry| entry.is_string())
             {
-                value.reader.before_string_change(entry.value(), range.clone());
+                match entry.load() {
+                    Ok(entry) => value.reader.before_string_change(entry.value(), range.clone()),
+                    Err(error) => self.output.spool.fail(io::Error::other(error)),
+                }
             }
             let bytes = match change {
                 Change::Slot | Change::Key { .. } => usize::MAX,

@@ -13,7 +13,7 @@ use crate::log::checkpoint::{BaseMoment, LiveSlots, Pacer};
 use crate::log::record::{self, RecordHeader, RecordKind};
 use crate::store::entry_table::CURSOR_END;
 use crate::store::value_reader::Item;
-use crate::store::{DbIndex, EntryRef, SlotState};
+use crate::store::{DbIndex, EntryRef, SlotState, StoredEntry};
 use crate::types::rebuild::emit_rebuild_commands;
 use crate::types::{Form, LargeKey};
 
@@ -35,7 +35,7 @@ impl LiveSlots for EngineSlots {
                 return false;
             };
             for _ in 0..BUCKETS_PER_LOCK {
-                let count = |entry: EntryRef<'_>| used_bytes += entry.memory_bytes() as u64;
+                let count = |entry: StoredEntry<'_>| used_bytes += entry.memory_bytes() as u64;
                 cursor = db.scan(cursor as u32, keyspace.hasher(), count);
                 if cursor >= CURSOR_END {
                     (next_db, cursor) = (u32::from(index) + 1, 0);

@@ -88,7 +88,7 @@ fn dropped_records_beside_refused_slots_stay_dropped() {
     let slot = engine.keyspace.lock(gapped);
     let database = slot.db(0).unwrap();
     let at = database.find(engine.keyspace.hasher().hash(b"gapped"), b"gapped").unwrap();
-    assert_eq!(database.entry(at).value(), b"new");
+    assert_eq!(database.entry(at).load().unwrap().value(), b"new");
     drop(slot);
     log.close().unwrap();
 }

@@ -187,12 +187,13 @@ pub fn reencode_values(engine: &Engine) -> Result<(), String> {
             let mut cursor = 0;
             while !old.is_empty() && cursor < CURSOR_END {
                 cursor = old.scan(cursor as u32, hasher, |entry| {
-                    let payload = payload::encode(to_rdb_value(entry), true);
+                    let payload = entry.load().map(|entry| payload::encode(to_rdb_value(entry), true));
                     saved.push((entry.key().to_vec(), payload, entry.expiry_ms(), entry.lru()));
                 });
             }
             let mut entries = Vec::new();
             for (key, payload, expiry_ms, access) in saved {
+                let payload = payload.map_err(|error| error.to_string())?;
                 let value = payload::decode(&payload, u64::MAX, &mut values).map_err(|error| format!("{error:?}"))?;
                 entries.push((hasher.hash(&key), from_rdb_value(&key, value, expiry_ms, access)));
             }

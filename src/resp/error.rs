@@ -31,6 +31,7 @@ pub enum ReplyError {
     OutOfRange,
     NoSuchKey,
     NotAuthenticated,
+    UnreadableValue,
     /// Any other text with its code.
     Text(Cow<'static, str>),
     /// A text that contains bytes from a client. They may be invalid UTF-8.
@@ -64,6 +65,7 @@ impl ReplyError {
     pub fn class(&self) -> Option<ErrorClass> {
         match self {
             ReplyError::WrongType => Some(ErrorClass::Data),
+            ReplyError::UnreadableValue => Some(ErrorClass::ServerState),
             ReplyError::Classified(class, _) => Some(*class),
             _ => None,
         }
@@ -72,6 +74,11 @@ impl ReplyError {
     /// Creates an error about the state of the server. The text starts with the code, for example `MISCONF`.
     pub fn server_state(text: String) -> ReplyError {
         ReplyError::Classified(ErrorClass::ServerState, text.into_bytes().into())
+    }
+
+    /// Replaces [`ReplyError::WrongType`], for a command that has its own text for it.
+    pub fn if_wrong_type(self, other: ReplyError) -> ReplyError {
+        if self == ReplyError::WrongType { other } else { self }
     }
 
     pub fn wrong_arity(full_name: &str) -> ReplyError {
@@ -115,6 +122,7 @@ impl ReplyError {
             ReplyError::OutOfRange => b"ERR value is out of range",
             ReplyError::NoSuchKey => b"ERR no such key",
             ReplyError::NotAuthenticated => b"NOAUTH Authentication required.",
+            ReplyError::UnreadableValue => b"IOERR The value of a key cannot be read",
             ReplyError::Text(text) => text.as_bytes(),
             ReplyError::Classified(_, bytes) => bytes,
             ReplyError::Bytes(bytes) | ReplyError::AlreadyCounted(bytes) => bytes,

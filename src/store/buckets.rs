@@ -22,6 +22,7 @@ use memmap2::MmapMut;
 
 use super::entry::{Entry, EntryRef};
 use super::lazyfree;
+use super::stored_entry::StoredEntry;
 use crate::base::memory;
 use crate::base::relocator::Relocator;
 
@@ -125,7 +126,7 @@ impl Word {
     }
 
     #[inline]
-    pub fn entry(&self) -> EntryRef<'_> {
+    pub fn entry(&self) -> StoredEntry<'_> {
         assert!(is_live(self.0));
         entry_of_word(&self.0)
     }
@@ -159,13 +160,13 @@ impl Word {
 
     /// Changes the access clock of the entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
-    pub fn update_lru(&mut self, change: impl FnOnce(EntryRef<'_>) -> u32) -> EntryRef<'_> {
+    pub fn update_lru(&mut self, change: impl FnOnce(StoredEntry<'_>) -> u32) -> StoredEntry<'_> {
         assert!(is_live(self.0));
         // SAFETY: the word still owns the entry. `ManuallyDrop` prevents a second owner from freeing it, and `self` is
         // borrowed uniquely.
         let mut entry = std::mem::ManuallyDrop::new(unsafe { Entry::from_address((self.0 & ADDRESS_MASK) as usize) });
         let before = entry.view().lru();
-        let after = change(entry.view());
+        let after = change(StoredEntry(entry.view()));
         // Avoids a write if the entry is read again within the same second.
         if after != before {
             entry.set_lru(after);
@@ -315,7 +316,7 @@ impl Buckets {
 
     /// Searches only the home bucket. Returns its first entry whose tag matches the hash. The key is not compared.
     #[inline]
-    pub fn probable_entry(&self, hash: u64) -> Option<EntryRef<'_>> {
+    pub fn probable_entry(&self, hash: u64) -> Option<StoredEntry<'_>> {
         if self.bucket_count() == 0 {
             return None;
         }
@@ -331,7 +332,7 @@ impl Buckets {
 
     /// Searches the entries that may have this hash. Returns the word index of the first one that `is_match` accepts.
     #[inline(always)]
-    pub fn find_by<'a>(&'a self, hash: u64, mut is_match: impl FnMut(EntryRef<'a>) -> bool) -> Option<usize> {
+    pub fn find_by<'a>(&'a self, hash: u64, mut is_match: impl FnMut(StoredEntry<'a>) -> bool) -> Option<usize> {
         if self.bucket_count() == 0 {
             return None;
         }
@@ -355,7 +356,7 @@ impl Buckets {
     }
 
     #[inline]
-    pub fn entry(&self, index: usize) -> EntryRef<'_> {
+    pub fn entry(&self, index: usize) -> StoredEntry<'_> {
         let word = &self.slice()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
         assert!(is_live(*word));
         entry_of_word(word)
@@ -429,13 +430,13 @@ impl Buckets {
 
     /// Returns the entries of a bucket, each with the offset of its word.
     #[inline]
-    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (usize, EntryRef<'_>)> {
+    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (usize, StoredEntry<'_>)> {
         let words = self.slice().get(bucket as usize).map_or(&[][..], |bucket| &bucket.0);
         words.iter().enumerate().filter(|(_, word)| is_live(**word)).map(|(offset, word)| (offset, entry_of_word(word)))
     }
 
     #[inline]
-    pub fn try_entry(&self, index: usize) -> Option<EntryRef<'_>> {
+    pub fn try_entry(&self, index: usize) -> Option<StoredEntry<'_>> {
         let word = &self.slice().get(index / BUCKET_WORDS)?.0[index % BUCKET_WORDS];
         is_live(*word).then(|| entry_of_word(word))
     }
@@ -471,7 +472,7 @@ impl Buckets {
         from: u32,
         to: u64,
         hash: impl Fn(&[u8]) -> u64,
-        mut visit: impl FnMut(EntryRef<'a>),
+        mut visit: impl FnMut(StoredEntry<'a>),
     ) {
         if self.bucket_count() == 0 || self.live_words == 0 {
             return;
@@ -555,10 +556,10 @@ fn heap_layout(bytes: usize) -> Layout {
 
 /// Returns the entry that `word` points to. The word must be live: neither empty nor a tombstone.
 #[inline]
-fn entry_of_word(word: &u64) -> EntryRef<'_> {
+fn entry_of_word(word: &u64) -> StoredEntry<'_> {
     debug_assert!(is_live(*word));
     // SAFETY: a live word owns its entry, and the word is borrowed for as long as the result lives.
-    unsafe { EntryRef::from_address((*word & ADDRESS_MASK) as usize) }
+    StoredEntry(unsafe { EntryRef::from_address((*word & ADDRESS_MASK) as usize) })
 }
 
 /// The memory that a search for a key reads next.

@@ -1,10 +1,11 @@
 //! The hash table of one database inside one slot, with a lower bound of its expiry times. The lock of the slot guards
 //! it. Other layers access it through `db_access.rs`.
 
-use super::entry::{Entry, EntryRef};
+use super::entry::Entry;
 use super::entry_table::{CURSOR_END, EntryPosition, EntryTable};
 use super::hash::is_expiring_hash;
 use super::slot::{DbIndex, NO_EXPIRY_MS, SlotState};
+use super::stored_entry::StoredEntry;
 use crate::base::hash::KeyHasher;
 
 pub struct Db {
@@ -84,7 +85,7 @@ impl Db {
         cursor: u64,
         before_ms: u64,
         hasher: &KeyHasher,
-        mut visit: impl FnMut(EntryRef<'_>) -> u64,
+        mut visit: impl FnMut(StoredEntry<'_>) -> u64,
     ) -> Option<u64> {
         if self.earliest_expiry_ms >= before_ms {
             return None;
@@ -137,7 +138,7 @@ impl Db {
 
     pub(super) fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
         // Count first, because the removal of the last key can reset the table with its count.
-        if is_expiring_hash(self.table.entry(at)) {
+        if is_expiring_hash(self.table.entry(at).0) {
             self.table.count_expiring_hash(false);
         }
         let entry = self.table.remove(at, hasher);

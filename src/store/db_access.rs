@@ -4,11 +4,12 @@
 use super::buckets::{SearchStep, Word};
 use super::change_guard::ChangeGuard;
 use super::db::Db;
-use super::entry::{Entry, EntryRef};
+use super::entry::Entry;
 use super::entry_table::{CURSOR_END, EntryPosition, WordIndex, scan_position};
 use super::hash::is_expiring_hash;
 use super::other_dbs::ListedKey;
 use super::slot::{DbIndex, NO_EXPIRY_MS, SlotGuard};
+use super::stored_entry::{RemovedEntry, StoredEntry, StoredEntryMut, UnreadableValue};
 use super::views::KeyChange;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
@@ -95,7 +96,7 @@ impl<'a> DbRef<'a> {
     }
 
     #[inline(always)]
-    pub fn entry(self, at: EntryPosition) -> EntryRef<'a> {
+    pub fn entry(self, at: EntryPosition) -> StoredEntry<'a> {
         match self {
             DbRef::Table(db) => db.table.entry(at),
             DbRef::Listed(keys) => keys[at.index].word.entry(),
@@ -103,7 +104,7 @@ impl<'a> DbRef<'a> {
     }
 
     /// Visits all entries whose keys have this hash, and possibly a few others.
-    pub fn visit_candidates(self, hash: u64, visit: impl FnMut(EntryRef<'a>)) {
+    pub fn visit_candidates(self, hash: u64, visit: impl FnMut(StoredEntry<'a>)) {
         match self {
             DbRef::Table(db) => db.table.visit_candidates(hash, visit),
             DbRef::Listed(keys) => listed_candidates(keys, hash).map(Word::entry).for_each(visit),
@@ -124,7 +125,7 @@ impl<'a> DbRef<'a> {
 
     /// Returns the entry that probably belongs to a key with this hash. The key is not compared.
     #[inline]
-    pub fn probable_entry(self, hash: u64) -> Option<EntryRef<'a>> {
+    pub fn probable_entry(self, hash: u64) -> Option<StoredEntry<'a>> {
         match self {
             DbRef::Table(db) => db.table.probable_entry(hash),
             DbRef::Listed(keys) => listed_candidates(keys, hash).next().map(Word::entry),
@@ -132,11 +133,12 @@ impl<'a> DbRef<'a> {
     }
 
     /// See [`super::entry_table::EntryTable::scan`].
-    pub fn scan(self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(EntryRef<'a>)) -> u64 {
+    pub fn scan(self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(StoredEntry<'a>)) -> u64 {
         match self {
             DbRef::Table(db) => db.table.scan(cursor, hasher, visit),
             DbRef::Listed(keys) => {
-                let is_ahead = |entry: &EntryRef<'_>| cursor == 0 || scan_position(hasher.hash(entry.key())) >= cursor;
+                let is_ahead =
+                    |entry: &StoredEntry<'_>| cursor == 0 || scan_position(hasher.hash(entry.key())) >= cursor;
                 keys.iter().map(|key| key.word.entry()).filter(is_ahead).for_each(visit);
                 CURSOR_END
             }
@@ -144,7 +146,7 @@ impl<'a> DbRef<'a> {
     }
 
     /// Returns a random entry, selected by the random number `random`. Every entry can be selected.
-    pub fn sample(self, random: u64) -> Option<EntryRef<'a>> {
+    pub fn sample(self, random: u64) -> Option<StoredEntry<'a>> {
         match self {
             DbRef::Table(db) => db.table.sample(random),
             DbRef::Listed(keys) => (random as usize).checked_rem(keys.len()).map(|at| keys[at].word.entry()),
@@ -178,7 +180,7 @@ impl<'a> DbRef<'a> {
 
     /// Visits the entries of a bucket. A bucket that does not exist has none.
     #[inline]
-    pub fn visit_bucket(self, bucket: u32, mut visit: impl FnMut(WordIndex, EntryRef<'a>)) {
+    pub fn visit_bucket(self, bucket: u32, mut visit: impl FnMut(WordIndex, StoredEntry<'a>)) {
         match self {
             DbRef::Table(db) => db.table.bucket_entries(bucket).for_each(|(word, entry)| visit(word, entry)),
             DbRef::Listed(_) if bucket > 0 => {}
@@ -187,7 +189,7 @@ impl<'a> DbRef<'a> {
     }
 
     #[inline]
-    pub fn entry_of_word(self, word: WordIndex) -> Option<EntryRef<'a>> {
+    pub fn entry_of_word(self, word: WordIndex) -> Option<StoredEntry<'a>> {
         match self {
             DbRef::Table(db) => db.table.entry_of_word(word),
             DbRef::Listed(keys) => keys.get(word.0).map(|key| key.word.entry()),
@@ -252,7 +254,7 @@ impl<'a> DbMut<'a, '_> {
     }
 
     #[inline(always)]
-    pub fn entry(&self, at: EntryPosition) -> EntryRef<'_> {
+    pub fn entry(&self, at: EntryPosition) -> StoredEntry<'_> {
         self.view().entry(at)
     }
 
@@ -266,17 +268,28 @@ impl<'a> DbMut<'a, '_> {
         at
     }
 
-    pub fn remove(&mut self, at: EntryPosition) -> Entry {
+    pub fn remove(&mut self, at: EntryPosition) -> RemovedEntry {
         self.note_change(at, KeyChange::Removed);
         let change = ChangeGuard;
         let entry = self.slot.change_db(self.index, |slot, hasher| slot.remove(self.index, at, hasher));
         change.complete();
-        entry
+        RemovedEntry(entry)
     }
 
-    /// Changes the value or the expiry of an entry. `edit` must not change the key.
+    /// Replaces the value or the expiry of an entry, without reading the value.
     #[inline(always)]
-    pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
+    pub fn overwrite(&mut self, at: EntryPosition, write: impl FnOnce(StoredEntryMut<'_>)) {
+        self.note_change(at, KeyChange::Updated);
+        self.change_entry(
+            at,
+            #[inline(always)]
+            |entry| write(StoredEntryMut(entry)),
+        );
+    }
+
+    /// Changes the value or the expiry of an entry. `edit` must not change the key. After an error, nothing has changed.
+    #[inline(always)]
+    pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> Result<R, UnreadableValue> {
         self.note_change(at, KeyChange::Updated);
         self.rearrange(at, edit)
     }
@@ -290,7 +303,23 @@ impl<'a> DbMut<'a, '_> {
 
     /// Like [`DbMut::update`], for an edit that leaves the value and its expiry as they are. It can change their memory.
     #[inline(always)]
-    pub fn rearrange<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
+    pub fn rearrange<R>(
+        &mut self,
+        at: EntryPosition,
+        edit: impl FnOnce(&mut Entry) -> R,
+    ) -> Result<R, UnreadableValue> {
+        self.change_entry(
+            at,
+            #[inline(always)]
+            |entry| {
+                StoredEntry(entry.view()).load()?;
+                Ok(edit(entry))
+            },
+        )
+    }
+
+    #[inline(always)]
+    fn change_entry<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
         let change = ChangeGuard;
         let ((before, was_expiring_hash), (after, is_expiring_hash), result) = self.keys().word(at).update(
             #[inline(always)]
@@ -328,7 +357,7 @@ impl<'a> DbMut<'a, '_> {
 
     /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
-    pub fn update_lru(self, at: EntryPosition, change: impl FnOnce(EntryRef<'_>) -> u32) -> EntryRef<'a> {
+    pub fn update_lru(self, at: EntryPosition, change: impl FnOnce(StoredEntry<'_>) -> u32) -> StoredEntry<'a> {
         self.slot.keys_mut(self.index).word(at).update_lru(change)
     }
 
@@ -356,7 +385,7 @@ impl<'a> DbMut<'a, '_> {
         cursor: u64,
         before_ms: u64,
         hasher: &KeyHasher,
-        mut visit: impl FnMut(EntryRef<'_>) -> u64,
+        mut visit: impl FnMut(StoredEntry<'_>) -> u64,
     ) -> Option<u64> {
         match self.keys() {
             KeysMut::Table(db) => db.scan_expiring(cursor, before_ms, hasher, visit),
@@ -380,7 +409,12 @@ impl<'a> DbMut<'a, '_> {
     }
 
     /// Moves the entries of a bucket to fuller pages, and visits them. With bucket 0, it also moves the table.
-    pub fn defragment_bucket(&mut self, bucket: u32, relocator: &mut Relocator, mut visit: impl FnMut(EntryRef<'_>)) {
+    pub fn defragment_bucket(
+        &mut self,
+        bucket: u32,
+        relocator: &mut Relocator,
+        mut visit: impl FnMut(StoredEntry<'_>),
+    ) {
         match self.keys() {
             KeysMut::Table(db) => db.table.defragment_bucket(bucket, relocator, visit),
             KeysMut::Listed(keys) => {

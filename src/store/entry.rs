@@ -34,6 +34,7 @@ use super::buckets::{CACHE_LINE_BYTES, prefetch, prefetch_two_lines};
 use super::collection::{Encoding, LargeCollection, ValueType};
 use super::defrag::DefragCursor;
 use super::listpack::edit::PackedBytes;
+use super::stored_entry::RemovedEntry;
 
 /// Length of the longest value that is stored inside the entry, in bytes. Longer values are stored in a vector.
 pub const INLINE_VALUE_BYTES_MAX: usize = 4096;
@@ -68,7 +69,7 @@ pub enum StringEncoding {
     NotInteger = 2,
 }
 
-/// An entry that is borrowed for reading.
+/// An entry with its value, borrowed for reading. For the entry of a table, see `stored_entry.rs`.
 #[derive(Clone, Copy)]
 pub struct EntryRef<'a> {
     address: NonNull<u8>,
@@ -492,7 +493,7 @@ impl Entry {
         assert_eq!(large.value_type(), self.view().value_type(), "the type of a collection must not change");
         let view = self.view();
         let replacing = Entry::new_large(view.key(), large, view.expiry_ms(), view.lru());
-        super::lazyfree::free_entry(std::mem::replace(self, replacing));
+        super::lazyfree::free_entry(RemovedEntry(std::mem::replace(self, replacing)));
     }
 
     #[inline]
@@ -527,7 +528,7 @@ impl Entry {
         let old = std::mem::replace(self, new);
         // Waking the lazyfree thread costs more than freeing a buffer that is about as long as the new value.
         if old.view().is_large() || old.view().external_capacity() > 4 * self.view().value().len() {
-            super::lazyfree::free_entry(old);
+            super::lazyfree::free_entry(RemovedEntry(old));
         }
     }
 

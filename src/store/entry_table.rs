@@ -18,10 +18,11 @@ use crate::base::random::Rng;
 use crate::base::relocator::Relocator;
 
 use super::buckets::{BUCKET_WORDS, Buckets, PrefetchRange, SearchStep, Word, hash_position};
-use super::entry::{Entry, EntryRef};
+use super::entry::Entry;
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
 use super::shrink_check::{OVERFLOW_KEYS_MAX, ShrinkCheck};
+use super::stored_entry::StoredEntry;
 
 /// Average number of used words per bucket at which a table grows. A bucket has 8 words.
 const USED_WORDS_MAX: u32 = 7;
@@ -175,7 +176,7 @@ impl EntryTable {
     }
 
     /// Visits all entries whose keys have this hash, and possibly a few others.
-    pub(super) fn visit_candidates<'a>(&'a self, hash: u64, mut visit: impl FnMut(EntryRef<'a>)) {
+    pub(super) fn visit_candidates<'a>(&'a self, hash: u64, mut visit: impl FnMut(StoredEntry<'a>)) {
         for array in std::iter::once(&self.current).chain(self.rehash().map(|rehash| &rehash.old)) {
             array.find_by(hash, |entry| {
                 visit(entry);
@@ -186,7 +187,7 @@ impl EntryTable {
 
     /// Returns the entry that probably belongs to a key with this hash. The key is not compared.
     #[inline]
-    pub fn probable_entry(&self, hash: u64) -> Option<EntryRef<'_>> {
+    pub fn probable_entry(&self, hash: u64) -> Option<StoredEntry<'_>> {
         self.current.probable_entry(hash)
     }
 
@@ -220,7 +221,7 @@ impl EntryTable {
     }
 
     #[inline]
-    pub fn entry(&self, at: EntryPosition) -> EntryRef<'_> {
+    pub fn entry(&self, at: EntryPosition) -> StoredEntry<'_> {
         self.buckets(at).entry(at.index)
     }
 
@@ -382,7 +383,7 @@ impl EntryTable {
     ///
     /// The cursor is a position in hash order. So an entry that stays in the table during the whole scan is visited
     /// exactly once, even if the table grows or shrinks meanwhile.
-    pub fn scan<'a>(&'a self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(EntryRef<'a>)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(StoredEntry<'a>)) -> u64 {
         let mut end = self.current.home_bucket_end(cursor);
         if self.current.bucket_count() <= 1 << SHORT_CURSOR_BITS {
             end = end.next_multiple_of(1 << (u32::BITS - SHORT_CURSOR_BITS));
@@ -393,7 +394,7 @@ impl EntryTable {
     }
 
     /// Visits the entries whose [`scan_position`] is in `from..to`.
-    pub fn visit_range<'a>(&'a self, from: u32, to: u64, hasher: &KeyHasher, mut visit: impl FnMut(EntryRef<'a>)) {
+    pub fn visit_range<'a>(&'a self, from: u32, to: u64, hasher: &KeyHasher, mut visit: impl FnMut(StoredEntry<'a>)) {
         let hash = |key: &[u8]| hasher.hash(key);
         self.current.visit_range(from, to, hash, &mut visit);
         if let Some(rehash) = self.rehash() {
@@ -431,13 +432,13 @@ impl EntryTable {
 
     /// Returns the entries of a bucket. A bucket that does not exist has none.
     #[inline]
-    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (WordIndex, EntryRef<'_>)> {
+    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (WordIndex, StoredEntry<'_>)> {
         let ((array, in_array), first) = (self.array_of(bucket), bucket as usize * BUCKET_WORDS);
         array.bucket_entries(in_array).map(move |(offset, entry)| (WordIndex(first + offset), entry))
     }
 
     #[inline]
-    pub fn entry_of_word(&self, word: WordIndex) -> Option<EntryRef<'_>> {
+    pub fn entry_of_word(&self, word: WordIndex) -> Option<StoredEntry<'_>> {
         let (array, bucket) = self.array_of((word.0 / BUCKET_WORDS) as u32);
         array.try_entry(bucket as usize * BUCKET_WORDS + word.0 % BUCKET_WORDS)
     }
@@ -451,7 +452,7 @@ impl EntryTable {
         &mut self,
         bucket: u32,
         relocator: &mut Relocator,
-        mut visit: impl FnMut(EntryRef<'_>),
+        mut visit: impl FnMut(StoredEntry<'_>),
     ) {
         self.prefetch_bucket_entries(bucket + 1);
         let (array, bucket) = self.array_of_bucket(bucket);
@@ -481,7 +482,7 @@ impl EntryTable {
     }
 
     /// Returns a random entry, selected by the random number `random`. Every entry can be selected.
-    pub fn sample(&self, random: u64) -> Option<EntryRef<'_>> {
+    pub fn sample(&self, random: u64) -> Option<StoredEntry<'_>> {
         let old_live = self.rehash().map_or(0, |rehash| rehash.old.live_words());
         let total = u64::from(self.current.live_words()) + u64::from(old_live);
         if total == 0 {
@@ -542,7 +543,7 @@ mod tests {
     fn find_entry(table: &EntryTable, hasher: &KeyHasher, number: u64) -> Option<EntryPosition> {
         let key = key(number);
         let at = table.find(hasher.hash(&key), &key)?;
-        assert_eq!(table.entry(at).value(), key);
+        assert_eq!(table.entry(at).load().unwrap().value(), key);
         Some(at)
     }
 

@@ -13,6 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use super::db::Db;
 use super::entry::Entry;
 use super::entry_table::CURSOR_END;
+use super::stored_entry::RemovedEntry;
 use crate::base::hash::KeyHasher;
 use crate::base::memory;
 use crate::base::time_slice::TimeSlice;
@@ -65,13 +66,13 @@ pub static LAZYFREE_QUEUE: std::sync::LazyLock<LazyFreeQueue> = std::sync::LazyL
 /// Frees an entry that was removed from its table. If it is queued for the background thread, returns its size in
 /// bytes. If it is freed at once, returns 0.
 #[inline]
-pub fn free_entry(entry: impl Into<Option<Entry>>) -> usize {
-    entry.into().map_or(0, |entry| if is_large_entry(&entry) { queue_entry(entry) } else { 0 })
+pub fn free_entry(entry: impl Into<Option<RemovedEntry>>) -> usize {
+    entry.into().map_or(0, |RemovedEntry(entry)| if is_large_entry(&entry) { queue_entry(entry) } else { 0 })
 }
 
 /// Like [`free_entry`], for commands that request lazy freeing. Also frees smaller collections in the background, if
 /// they have more than 64 items.
-pub fn free_entry_lazily(entry: Entry) {
+pub fn free_entry_lazily(RemovedEntry(entry): RemovedEntry) {
     if is_large_entry(&entry) || entry.view().large_len() > LAZYFREE_ITEMS_MIN {
         queue_entry(entry);
     }

@@ -11,10 +11,11 @@ use super::buckets::{PrefetchRange, Word};
 use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
 use super::db_tables::DbTables;
-use super::entry::{Entry, EntryRef};
+use super::entry::Entry;
 use super::entry_table::{EntryPosition, EntryTable, WordIndex};
 use super::hash::is_expiring_hash;
 use super::slot::{DbIndex, NO_EXPIRY_MS};
+use super::stored_entry::StoredEntry;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
 
@@ -40,7 +41,7 @@ impl ListedKey {
         let (earliest_ms, has_expiry) = (entry.view().next_expiry_ms(), entry.view().expiry_ms().is_some());
         let mut key = ListedKey { word: Word::new(hash, entry), expiry: [0; 6], db };
         key.set_expiry(earliest_ms, has_expiry);
-        key.set_expiring_hash(is_expiring_hash(key.word.entry()));
+        key.set_expiring_hash(is_expiring_hash(key.word.entry().0));
         key
     }
 
@@ -89,7 +90,7 @@ impl<'a> ListedKeys<'a> {
     }
 
     /// Returns the keys with these ranks, each with its place in its database.
-    pub fn get(self, ranks: Range<usize>) -> impl Iterator<Item = (DbIndex, WordIndex, EntryRef<'a>)> {
+    pub fn get(self, ranks: Range<usize>) -> impl Iterator<Item = (DbIndex, WordIndex, StoredEntry<'a>)> {
         // Skipping before the filter needs no loop.
         let (early_skip, late_skip) = if self.only_expiring { (0, ranks.start) } else { (ranks.start, 0) };
         let keys = self.keys.iter().enumerate().skip(early_skip);

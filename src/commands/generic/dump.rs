@@ -36,7 +36,7 @@ pub fn dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let compressing = cx.config().rdbcompression;
     let peer = configured_peer(cx);
     match cx.keyspace.read(args[1]) {
-        Some(entry) => cx.reply.bulk(&payload::encode_for(peer, to_rdb_value(entry), compressing)),
+        Some(entry) => cx.reply.bulk(&payload::encode_for(peer, to_rdb_value(entry.load()?), compressing)),
         None => cx.reply.null(),
     }
     Ok(())

@@ -27,6 +27,7 @@ use crate::execution::{Executor, statistics};
 use crate::rdb::convert::to_rdb_value;
 use crate::rdb::payload;
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::store::UnreadableValue;
 use crate::types::features::{Feature, FeatureSet};
 use crate::types::peer::Product;
 
@@ -93,7 +94,7 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.engine().cluster.read(|state| state.node_at(args[1], args[2]).map(|node| node.runs(Product::Valkey)));
     let configured = configured_peer(cx);
     let peer = is_valkey.flatten().map_or(configured, |is_valkey| configured.with(Feature::ValkeyRdb, is_valkey));
-    let migrated_keys: Vec<MigratedKey> = keys.iter().filter_map(|key| serialize_key(cx, key, peer)).collect();
+    let migrated_keys: Vec<_> = keys.iter().filter_map(|key| serialize_key(cx, key, peer)).collect::<Result<_, _>>()?;
     if migrated_keys.is_empty() {
         cx.reply.simple("NOKEY");
         return Ok(());
@@ -149,11 +150,12 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Returns a key with its present value as a DUMP payload, or `None` if the key does not exist.
-fn serialize_key(cx: &mut Cx<'_>, key: &[u8], peer: FeatureSet) -> Option<MigratedKey> {
+fn serialize_key(cx: &mut Cx<'_>, key: &[u8], peer: FeatureSet) -> Option<Result<MigratedKey, UnreadableValue>> {
     let compressing = cx.config().rdbcompression;
-    let entry = cx.keyspace.read(key)?;
-    let (payload, expiry_ms) = (payload::encode_for(peer, to_rdb_value(entry), compressing), entry.expiry_ms());
-    Some(MigratedKey { key: key.to_vec(), payload, expiry_ms })
+    Some(cx.keyspace.read(key)?.load().map(|entry| {
+        let payload = payload::encode_for(peer, to_rdb_value(entry), compressing);
+        MigratedKey { key: key.to_vec(), payload, expiry_ms: entry.expiry_ms() }
+    }))
 }
 
 /// Returns the keys that the target server has accepted.

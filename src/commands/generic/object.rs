@@ -9,7 +9,7 @@ use crate::store::access_clock::ClockFormat;
 /// OBJECT ENCODING key
 pub fn encoding(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     match cx.keyspace.inspect(args[2]) {
-        Some(entry) => cx.reply.bulk_text(entry.encoding_name()),
+        Some(entry) => cx.reply.bulk_text(entry.load()?.encoding_name()),
         None => cx.reply.null(),
     }
     Ok(())

@@ -3,7 +3,7 @@
 use crate::base::{glob, number};
 use crate::commands::arguments::ArgumentReader;
 use crate::resp::{ReplyError, ReplyWriter};
-use crate::store::EntryRef;
+use crate::store::StoredEntry;
 
 /// Default number of items that a call visits.
 const COUNT_DEFAULT: usize = 10;
@@ -79,7 +79,7 @@ impl<'a> ScanOptions<'a> {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, name, false))
     }
 
-    pub fn matches_key(&self, entry: EntryRef<'_>) -> bool {
+    pub fn matches_key(&self, entry: StoredEntry<'_>) -> bool {
         let type_name = entry.value_type().name().as_bytes();
         self.matches(entry.key()) && self.type_name.is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name))
     }

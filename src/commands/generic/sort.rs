@@ -77,9 +77,9 @@ impl<'a> SortPattern<'a> {
             return cx.engine().slots.require_intact(SlotId::of_key(&key)).map(|()| None);
         };
         Ok(match (field, entry.value_type()) {
-            (None, ValueType::String) => Some(entry.value().to_vec()),
+            (None, ValueType::String) => Some(entry.load()?.value().to_vec()),
             (Some(field), ValueType::Hash) => {
-                let found = HashRef::new(entry).get(field).filter(|found| !found.is_expired(now_ms));
+                let found = HashRef::new(entry.load()?).get(field).filter(|found| !found.is_expired(now_ms));
                 found.map(|found| found.value.to_vec())
             }
             _ => None,
@@ -224,6 +224,7 @@ fn read_items(cx: &mut Cx<'_>, key: &[u8], request: &mut SortRequest<'_>) -> Res
     let mut items = Vec::new();
     let mut push = |text: &[u8]| items.push(SortItem { text: text.to_vec(), weight: SortWeight::ItemText });
     let Some(entry) = cx.keyspace.read(key) else { return Ok(items) };
+    let entry = entry.load()?;
     let part = |len: usize, request: &SortRequest<'_>| if request.unsorted { request.range(len) } else { 0..len };
     match entry.value_type() {
         ValueType::List => {

@@ -22,7 +22,11 @@ use crate::types::json::{EntryDocument, root_of};
 use crate::types::peer::Product;
 
 pub(super) fn exists(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
-    Ok(cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some())
+    Ok(cx
+        .keyspace
+        .collection_for_change(key, ValueType::Json)
+        .map_err(|error| error.if_wrong_type(OTHER_TYPE))?
+        .is_some())
 }
 
 /// Parses the path of a write. If the path is invalid and the key is missing, returns `.*` or `$.*`. Then the caller
@@ -66,7 +70,7 @@ pub(super) fn protect_redis_replicas(cx: &Cx<'_>) -> Propagation {
 /// Adds a JSON.SET to the effect, with the value at the plain prefix of `path`.
 #[cold]
 pub(super) fn add_result_to_effect(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
-    let root = root_of(cx.keyspace.found_entry(key).expect("the write has changed the key"));
+    let root = root_of(cx.keyspace.loaded_entry(key).expect("the write has changed the key"));
     let (prefix, value) = path.plain_prefix(root).expect("the write has not removed this value");
     let value = text::of(value);
     cx.keyspace.effect.add(cx.keyspace.db, &[b"JSON.SET", key, &prefix, &value]);
@@ -119,7 +123,7 @@ pub(super) fn after_replacing(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
 /// equals its result. A result never ends at such an element, so a replica can pass it on to a Redis.
 #[inline]
 pub(super) fn after_setting(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>) {
-    let root = || root_of(cx.keyspace.found_entry(key).expect("the write has changed the key"));
+    let root = || root_of(cx.keyspace.loaded_entry(key).expect("the write has changed the key"));
     if path.ends_with_index() && path.is_plain() && path.ends_at_only_element(root()) {
         protect_or_send_result(cx, key, path);
     }
@@ -148,7 +152,9 @@ pub(super) fn edit<R>(
         let outcome = change(&mut EntryDocument(entry), &limits);
         (u64::from(matches!(outcome, Ok((true, _)))), outcome)
     });
-    let Some((has_changed, result)) = outcome.map_err(|_| OTHER_TYPE)?.transpose()? else { return Ok(None) };
+    let Some((has_changed, result)) = outcome.map_err(|error| error.if_wrong_type(OTHER_TYPE))?.transpose()? else {
+        return Ok(None);
+    };
     if has_changed {
         if path.portable_text().is_none() {
             add_result_to_effect(cx, key, path);

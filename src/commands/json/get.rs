@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::reading::{Extent, Reading, Stop, read};
 use super::replies::{Format, WRONG_FORMAT, write_each, write_with_brackets};
 use super::{DEFAULT_PATH, NO_PATH, read_root};
+use crate::engine::CommandKeyspace;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 
@@ -131,21 +132,27 @@ fn write_element(
     Ok(())
 }
 
+/// Returns `None` for a key of another type, too.
+fn root_if_document<'k>(keyspace: &'k mut CommandKeyspace<'_>, key: &[u8]) -> Result<Option<Value<'k>>, ReplyError> {
+    read_root(keyspace, key).or_else(|error| if error == super::OTHER_TYPE { Ok(None) } else { Err(error) })
+}
+
 /// JSON.MGET key [key ...] path
 pub fn mget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (keys, mut reading) = (&args[1..args.len() - 1], Reading::on_worker(cx));
     let (path, start, bytes_max) = (reading.parse_path(args.last())?, cx.reply.len(), cx.reply_bytes_max());
     cx.reply.array(keys.len());
     for (index, key) in keys.iter().enumerate() {
-        let root = read_root(&mut cx.keyspace, key).ok().flatten();
+        let root = root_if_document(&mut cx.keyspace, key)?;
         match write_element(&mut cx.reply, root, &path, &mut reading) {
             Ok(()) if cx.reply.must_stop(start.saturating_add(bytes_max)) => break,
             Ok(()) => {}
             Err(Stop::Failed(error)) => return Err(error),
             Err(Stop::TooLongForWorker) => {
                 let mut documents = vec![root.map(OwnedDocument::new)];
-                let copy = |key: &&[u8]| read_root(&mut cx.keyspace, key).ok().flatten().map(OwnedDocument::new);
-                documents.extend(keys[index + 1..].iter().map(copy));
+                for key in &keys[index + 1..] {
+                    documents.push(root_if_document(&mut cx.keyspace, key)?.map(OwnedDocument::new));
+                }
                 let written = cx.reply.split_off(start);
                 cx.reply_from_pool(args, move |reply, args| {
                     let (path, mut reading) = (reading.parse_path(args.last())?, reading.in_pool());

@@ -72,5 +72,5 @@ fn parse_index(text: &[u8]) -> Result<i64, ReplyError> {
 
 #[inline]
 fn read_root<'k>(keyspace: &'k mut CommandKeyspace<'_>, key: &[u8]) -> Result<Option<Value<'k>>, ReplyError> {
-    Ok(keyspace.read_collection(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.map(root_of))
+    Ok(keyspace.read_collection(key, ValueType::Json).map_err(|error| error.if_wrong_type(OTHER_TYPE))?.map(root_of))
 }

@@ -88,7 +88,8 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn check_triple<'a>(cx: &mut Cx<'_>, arguments: &'a [&'a [u8]; 3]) -> Result<Triple<'a>, ReplyError> {
     let ([key, path, value], limits) = (arguments, limits(cx));
     let path = parse_write_path(cx, key, Some(path))?;
-    let entry = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?;
+    let entry =
+        cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|error| error.if_wrong_type(OTHER_TYPE))?;
     let old = if path.is_root() { None } else { Some(root_of(entry.ok_or(NOT_AT_ROOT)?)) };
     let new = Parsed::new(value, &limits)?;
     let has_place = match old {
@@ -102,7 +103,7 @@ fn check_triple<'a>(cx: &mut Cx<'_>, arguments: &'a [&'a [u8]; 3]) -> Result<Tri
 fn combine(cx: &Cx<'_>, triples: &[Triple<'_>]) -> Result<Option<Combined>, Error> {
     let [first, _, ..] = triples else { return Ok(None) };
     // If the key is missing, each path is the root.
-    let Some(old) = cx.keyspace.found_entry(first.arguments[0]).map(root_of) else { return Ok(None) };
+    let Some(old) = cx.keyspace.loaded_entry(first.arguments[0]).map(root_of) else { return Ok(None) };
     let (writes, limits) = (triples.iter().map(|triple| (&triple.path, &triple.new)).collect::<Vec<_>>(), limits(cx));
     if update::are_independent(old, &writes, &limits) {
         Ok(None)

@@ -45,7 +45,9 @@ fn parse_options(cx: &Cx<'_>, args: &[&[u8]], is_set: bool) -> Result<(Condition
 #[inline]
 pub(super) fn set_root(cx: &mut Cx<'_>, key: &[u8], new: Value<'_>, event: &'static str) -> CommandResult {
     let replace = |entry: &mut _| EntryDocument(entry).set_root(new);
-    cx.keyspace.replace_or_insert(key, ValueType::Json, || new_document(new), replace).map_err(|_| OTHER_TYPE)?;
+    cx.keyspace
+        .replace_or_insert(key, ValueType::Json, || new_document(new), replace)
+        .map_err(|error| error.if_wrong_type(OTHER_TYPE))?;
     after_change(cx, key, event);
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::engine::search::rows::read_row;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::hash::HashRef;
-use crate::store::{ValueType, lazyfree};
+use crate::store::{StoredEntry, ValueType, lazyfree};
 
 /// The hash fields for the score, the language and the payload, if the index names no others.
 const SPECIAL_FIELDS: [&[u8]; 3] = [b"__score", b"__language", b"__payload"];
@@ -113,11 +113,13 @@ pub fn document_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Writes null unless the key is a hash that the index covers.
-fn write_document(cx: &mut Cx<'_>, definition: &Definition, key: &[u8]) {
+fn write_document(cx: &mut Cx<'_>, definition: &Definition, key: &[u8]) -> CommandResult {
     let (now_ms, start, mut count) = (cx.keyspace.now_ms(), cx.reply.len(), 0);
     let entry = cx.keyspace.read(key).filter(|entry| entry.has_type(ValueType::Hash) && definition.has_prefix_of(key));
-    let Some(entry) = entry.filter(|entry| matches!(read_row(definition, *entry, now_ms), Ok(Some(_)))) else {
-        return cx.reply.null();
+    let has_row = entry.is_some_and(|entry| matches!(read_row(definition, entry, now_ms), Ok(Some(_))));
+    let Some(entry) = entry.map(StoredEntry::load).transpose()?.filter(|_| has_row) else {
+        cx.reply.null();
+        return Ok(());
     };
     HashRef::new(entry).for_each(|field| {
         let name = field.name.text();
@@ -127,19 +129,19 @@ fn write_document(cx: &mut Cx<'_>, definition: &Definition, key: &[u8]) {
         }
     });
     cx.reply.wrap_in_array(start, count);
+    Ok(())
 }
 
 /// FT.GET index key
 pub fn document_get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    find(cx, args[1]).map(|live| write_document(cx, live.definition(), args[2]))
+    find(cx, args[1]).and_then(|live| write_document(cx, live.definition(), args[2]))
 }
 
 /// FT.MGET index key [key ...]
 pub fn documents_get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let live = find(cx, args[1])?;
     cx.reply.array(args.len() - 2);
-    args[2..].iter().for_each(|key| write_document(cx, live.definition(), key));
-    Ok(())
+    args[2..].iter().try_for_each(|key| write_document(cx, live.definition(), key))
 }
 
 /// FT.SYNADD

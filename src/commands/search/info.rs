@@ -9,6 +9,7 @@ use super::matches::Stop;
 use super::sizes::{Figure, Sizes};
 use crate::engine::Engine;
 use crate::engine::search::exchange;
+use crate::engine::search::rows::RowFailure;
 use crate::engine::search::shards::DAMAGED_MESSAGE;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -83,9 +84,14 @@ impl State {
         let Some(live) = engine.indexes.find(name) else { return State::default() };
         // Read the progress before the counts. Then a progress of 1 means that the counts include all documents.
         let (progress, statistics, failures) = (live.progress(), live.statistics(), live.failures());
-        let last_failure = failures.last.map(|(key, error)| {
-            let field = live.definition().fields[error.field()].name.escape_ascii();
-            [key, format!("{error} in the field {field}").into_bytes()]
+        let last_failure = failures.last.map(|(key, failure)| {
+            let text = match failure {
+                RowFailure::Unreadable(error) => error.to_string(),
+                RowFailure::Invalid(error) => {
+                    format!("{error} in the field {}", live.definition().fields[error.field()].name.escape_ascii())
+                }
+            };
+            [key, text.into_bytes()]
         });
         let too_large = live.too_large().map(|(key, bytes)| {
             [key, format!("The document needs at least {} MB of free memory", bytes.div_ceil(1 << 20)).into_bytes()]

@@ -14,7 +14,7 @@ use crate::engine::search::query_memory::QueryMemory;
 use crate::store::access_clock::AccessClock;
 use crate::store::indexer::INDEXED_DB;
 use crate::store::views::{Copies, LostValue, Subject, View};
-use crate::store::{DbIndex, EntryRef};
+use crate::store::{DbIndex, EntryRef, StoredEntry};
 
 /// Whether a read counts for eviction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl<'a> QueryInstant<'a> {
         &self,
         access: &mut SlotAccess<'_, '_>,
         (id, db, key): (SlotId, DbIndex, &[u8]),
-        read: impl FnOnce(Option<EntryRef<'_>>) -> (R, Use),
+        read: impl FnOnce(Option<StoredEntry<'_>>) -> (R, Use),
     ) -> Result<R, Stop> {
         let hash = self.engine.keyspace.hasher().hash(key);
         Ok(access.with_slot(id, |slot| {
@@ -107,6 +107,19 @@ impl<'a> QueryInstant<'a> {
             }
             result
         })?)
+    }
+
+    /// Like [`QueryInstant::with_key`], with the value. Fails if the value is unreadable.
+    fn with_value<R>(
+        &self,
+        access: &mut SlotAccess<'_, '_>,
+        key: (SlotId, DbIndex, &[u8]),
+        read: impl FnOnce(Option<EntryRef<'_>>) -> (R, Use),
+    ) -> Result<R, Stop> {
+        self.with_key(access, key, |present| match present.map(StoredEntry::load).transpose().map(read) {
+            Ok((result, key_use)) => (Ok(result), key_use),
+            Err(error) => (Err(Stop::Failed(error.into())), Use::Ignored),
+        })?
     }
 
     /// Records the use of an indexed key whose value the query does not read.
@@ -122,7 +135,7 @@ impl<'a> QueryInstant<'a> {
         key_use: Use,
         read: impl FnOnce(EntryRef<'_>) -> R,
     ) -> Result<Option<R>, Stop> {
-        self.with_key(access, (id, INDEXED_DB, key), |present| (self.view.document(key, present, read), key_use))?
+        self.with_value(access, (id, INDEXED_DB, key), |present| (self.view.document(key, present, read), key_use))?
             .map_err(|lost| self.after_loss(lost))
     }
 
@@ -136,7 +149,7 @@ impl<'a> QueryInstant<'a> {
         let read_live = |series: &Series, expiry_ms: Option<u64>| {
             expiry_ms.is_none_or(|ms| self.now_ms <= ms).then(|| read(series))
         };
-        let result = self.with_key(access, (SlotId::of_key(key), db, key), |present| {
+        let result = self.with_value(access, (SlotId::of_key(key), db, key), |present| {
             match self.view.series(key, present, read_live).map(Option::flatten) {
                 Ok(Some((result, key_use))) => (Ok(Some(result)), key_use),
                 other => (other.map(|_| None), Use::Ignored),

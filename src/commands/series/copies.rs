@@ -43,7 +43,7 @@ pub(super) fn note_refused_sample(cx: &mut Cx<'_>, error: &ReplyError) {
 pub(super) fn flag_imported_series(cx: &mut Cx<'_>, key: &[u8]) {
     if is_imported(cx) {
         flag_imported_key(cx, key);
-        let links = Links::named_by(cx, key).unwrap_or_default();
+        let links = Links::named_by(cx, key).ok().flatten().unwrap_or_default();
         links.destinations.iter().for_each(|destination| flag_imported_key(cx, destination));
     }
 }
@@ -62,14 +62,16 @@ pub(super) fn watch_expired_samples<T>(
     deleted_from: Option<u64>,
     change: impl FnOnce(&mut Cx<'_>) -> T,
 ) -> T {
+    // If the series is unreadable, the change fails.
+    let old = peek(cx, key).ok().flatten();
     // If the series has a negative timestamp, Redis may have dropped all samples with normal timestamps.
-    let has_negative = peek(cx, key).is_some_and(Series::has_negative_timestamps);
-    let old_oldest = peek(cx, key).filter(|series| series.has_expired_samples()).and_then(Series::oldest);
+    let has_negative = old.is_some_and(Series::has_negative_timestamps);
+    let old_oldest = old.filter(|series| series.has_expired_samples()).and_then(Series::oldest);
     let result = change(cx);
     if has_negative {
         note_other_series_result(cx, key);
     }
-    let Some((old_oldest, series)) = old_oldest.zip(peek(cx, key)) else { return result };
+    let Some((old_oldest, series)) = old_oldest.zip(peek(cx, key).ok().flatten()) else { return result };
     let have_returned = series.oldest().is_some_and(|oldest| oldest.timestamp < old_oldest.timestamp);
     // Redis can still have expired samples before the deleted ones. Cairn would not notice their return.
     let only_redis_has_some = !series.has_expired_samples() && deleted_from.is_some_and(|from| from > 0);

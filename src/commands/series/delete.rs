@@ -40,24 +40,31 @@ fn delete(cx: &mut Cx<'_>, key: &[u8], (from, to): (u64, u64), valid: &Links) ->
     let old_rules: Vec<_> = series.rules().iter().filter(|rule| is_valid(rule.destination())).cloned().collect();
     let old_newest = series.newest().map(|newest| newest.timestamp);
     let mut outcome = Operation::Delete(from, to).run(cx, key)?;
-    outcome.rules.may_differ_in_redis |= old_newest
-        .is_some_and(|newest| old_rules.iter().any(|old| may_differ_in_redis(cx, key, old, (from, to), newest)));
+    for (old, newest) in old_rules.iter().filter_map(|old| Some((old, old_newest?))) {
+        outcome.rules.may_differ_in_redis |= may_differ_in_redis(cx, key, old, (from, to), newest)?;
+    }
     links::apply_results(cx, key, outcome.rules)?;
     Ok(outcome.deleted_count)
 }
 
 /// Returns true if a delete can give a rule another state in Redis. The README of `cairn-series` lists these cases.
 /// The source already shows the delete, and the destination does not.
-fn may_differ_in_redis(cx: &mut Cx<'_>, key: &[u8], old_rule: &Rule, (from, to): (u64, u64), old_newest: u64) -> bool {
+fn may_differ_in_redis(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    old_rule: &Rule,
+    (from, to): (u64, u64),
+    old_newest: u64,
+) -> Result<bool, ReplyError> {
     let open_bucket = |rule: &Rule| rule.latest().map(|open| open.timestamp);
     let is_first_write = old_rule.latest().is_none();
     let reaches_open_bucket = from <= old_newest && Some(to) >= open_bucket(old_rule);
     if is_first_write || (old_rule.aggregator() == Aggregator::TimeWeightedAverage && reaches_open_bucket) {
-        return true;
+        return Ok(true);
     }
-    let open = peek(cx, key).and_then(|source| open_bucket(source.rule(old_rule.destination())?));
+    let open = peek(cx, key)?.and_then(|source| open_bucket(source.rule(old_rule.destination())?));
     // If its open bucket has lost all samples, Redis opens the newest bucket of the destination.
     let first_changed = old_rule.buckets().around(from).start;
-    let last_unchanged = peek(cx, old_rule.destination()).and_then(|it| it.timestamp_before(first_changed));
-    ![open_bucket(old_rule), Some(first_changed), last_unchanged].contains(&open)
+    let last_unchanged = peek(cx, old_rule.destination())?.and_then(|it| it.timestamp_before(first_changed));
+    Ok(![open_bucket(old_rule), Some(first_changed), last_unchanged].contains(&open))
 }

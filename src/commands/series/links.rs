@@ -43,10 +43,12 @@ pub struct Links {
 
 impl Links {
     /// Returns the valid and the broken links of a key. Returns `None` if it has no links, or is not a series.
-    pub fn named_by(cx: &mut Cx<'_>, key: &[u8]) -> Option<Links> {
-        let series = peek(cx, key).filter(|series| series.source().is_some() || !series.rules().is_empty())?;
-        let destinations = series.rules().iter().map(|rule| rule.destination().into()).collect();
-        Some(Links { source: series.source().map(Arc::from), destinations })
+    pub fn named_by(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Links>, ReplyError> {
+        let series = peek(cx, key)?.filter(|series| series.source().is_some() || !series.rules().is_empty());
+        Ok(series.map(|series| Links {
+            source: series.source().map(Arc::from),
+            destinations: series.rules().iter().map(|rule| rule.destination().into()).collect(),
+        }))
     }
 
     /// Locks the linked keys, and returns the valid links.
@@ -59,13 +61,21 @@ impl Links {
                 }
             }
         }
-        self.source.take_if(|source| !is_source(cx, source, key));
-        self.destinations.retain(|destination| is_destination(cx, key, destination));
+        if let Some(source) = self.source.take()
+            && is_source(cx, &source, key)?
+        {
+            self.source = Some(source);
+        }
+        for destination in std::mem::take(&mut self.destinations) {
+            if linked_destination(cx, key, &destination)?.is_some() {
+                self.destinations.push(destination);
+            }
+        }
         Ok(self)
     }
 
     pub(super) fn lock_valid(cx: &mut Cx<'_>, key: &[u8]) -> Result<Links, ReplyError> {
-        Links::named_by(cx, key).unwrap_or_default().lock(cx, key)
+        Links::named_by(cx, key)?.unwrap_or_default().lock(cx, key)
     }
 
     /// Leaves out a key that is about to be replaced.
@@ -98,7 +108,7 @@ impl Links {
     pub fn follow_rename(&self, cx: &mut Cx<'_>, from: &[u8], to: &[u8]) -> CommandResult {
         // Redis keeps a rule for the replaced key, so it can have several rules for one destination.
         // If that destination is renamed, only one of these rules gets the new name there.
-        let rules = self.source.as_ref().and_then(|source| peek(cx, source)).map_or(&[][..], Series::rules);
+        let rules = self.source.as_ref().map_or(Ok(None), |source| peek(cx, source))?.map_or(&[][..], Series::rules);
         if rules.iter().filter(|rule| [from, to].contains(&rule.destination())).count() > 1 {
             note_other_result(cx, to);
         }
@@ -128,20 +138,20 @@ pub fn moves_key_by_key(engine: &Engine, key: &[u8]) -> bool {
 }
 
 /// Returns true if `source` has a rule for `key`. The caller has locked its slot.
-fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> bool {
-    cx.engine().may_link(key, source) && peek(cx, source).is_some_and(|series| series.rule(key).is_some())
+fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> Result<bool, ReplyError> {
+    Ok(cx.engine().may_link(key, source) && peek(cx, source)?.is_some_and(|series| series.rule(key).is_some()))
 }
 
-/// Returns true if `destination` names `key` as its source. The caller has locked its slot.
-fn is_destination(cx: &mut Cx<'_>, key: &[u8], destination: &[u8]) -> bool {
-    linked_destination(cx, key, destination).is_some()
-}
-
-fn linked_destination<'a>(cx: &'a mut Cx<'_>, key: &[u8], destination: &[u8]) -> Option<&'a Series> {
+/// Returns the series `destination`, if it names `key` as its source. The caller has locked its slot.
+fn linked_destination<'a>(
+    cx: &'a mut Cx<'_>,
+    key: &[u8],
+    destination: &[u8],
+) -> Result<Option<&'a Series>, ReplyError> {
     if !cx.engine().may_link(key, destination) {
-        return None;
+        return Ok(None);
     }
-    peek(cx, destination).filter(|series| series.source() == Some(key))
+    Ok(peek(cx, destination)?.filter(|series| series.source() == Some(key)))
 }
 
 /// Applies the results of the rules of `source`. Their destinations are locked.
@@ -151,7 +161,7 @@ pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults
     }
     for change in results.changes {
         let destination = &change.destination;
-        if let Some(series) = linked_destination(cx, source, destination) {
+        if let Some(series) = linked_destination(cx, source, destination)? {
             let Some(edit) = change.edit_for(series) else { continue };
             // Redis can refuse or misplace a bucket if the destination has a negative timestamp.
             if series.has_negative_timestamps() {
@@ -184,16 +194,16 @@ pub(super) fn note_linked_write(cx: &mut Cx<'_>, named: &[u8], changed: &[u8]) {
 
 /// Returns the open bucket of the rule that writes to a key.
 pub(super) fn latest(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Sample>, ReplyError> {
-    let source = peek(cx, key).and_then(Series::source).map(<[u8]>::to_vec);
+    let source = peek(cx, key)?.and_then(Series::source).map(<[u8]>::to_vec);
     let Some(source) = source.filter(|source| cx.engine().may_link(key, source)) else { return Ok(None) };
     cx.lock_linked_key(&source)?;
     check_not_moving(cx, &source)?;
-    Ok(peek(cx, &source).and_then(|source| source.rule(key)?.latest()))
+    Ok(peek(cx, &source)?.and_then(|source| source.rule(key)?.latest()))
 }
 
 /// Removes each link of a key that is not in `valid`, so that it cannot become valid later.
 pub(super) fn remove_broken(cx: &mut Cx<'_>, key: &[u8], valid: &Links) -> CommandResult {
-    let named = Links::named_by(cx, key).unwrap_or_default();
+    let named = Links::named_by(cx, key)?.unwrap_or_default();
     if named.source != valid.source {
         Operation::SetSource(None).run(cx, key)?;
     }
@@ -257,7 +267,8 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// TS.DELETERULE source destination
 pub fn delete_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (source, destination) = (args[1], args[2]);
-    let is_valid = find(cx, source)?.rule(destination).is_some() && is_destination(cx, source, destination);
+    let is_valid =
+        find(cx, source)?.rule(destination).is_some() && linked_destination(cx, source, destination)?.is_some();
     // A primary with Redis can still have a rule whose destination is gone.
     if !is_valid && !cx.session.has_final_writes() {
         return Err(ReplyError::new("ERR TSDB: compaction rule does not exist"));

@@ -53,11 +53,15 @@ impl From<Error> for ReplyError {
 
 /// Returns the series of a key that a write needs.
 fn find<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<&'k Series, ReplyError> {
-    let entry = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?;
+    let entry = cx
+        .keyspace
+        .collection_for_change(key, ValueType::TimeSeries)
+        .map_err(|error| error.if_wrong_type(WRONG_TYPE))?;
     entry.map(series_of).ok_or(MISSING)
 }
 
 /// Returns `None` if the key is missing or has another type. Counts no hit or miss.
-fn peek<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Option<&'k Series> {
-    cx.keyspace.peek(key).filter(|entry| entry.has_type(ValueType::TimeSeries)).map(series_of)
+fn peek<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<Option<&'k Series>, ReplyError> {
+    let entry = cx.keyspace.peek(key).filter(|entry| entry.has_type(ValueType::TimeSeries));
+    entry.map(|entry| Ok(series_of(entry.load()?))).transpose()
 }

@@ -27,12 +27,15 @@ const ROW_BYTES: usize = 20;
 const VALUE_BYTES: usize = 16;
 
 fn read<'k>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<EntryRef<'k>, ReplyError> {
-    cx.keyspace.read_collection(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.ok_or(MISSING)
+    cx.keyspace
+        .read_collection(key, ValueType::TimeSeries)
+        .map_err(|error| error.if_wrong_type(WRONG_TYPE))?
+        .ok_or(MISSING)
 }
 
 /// Returns a series that [`read`] has found.
 fn found<'k>(keyspace: &'k CommandKeyspace<'_>, key: &[u8]) -> &'k Series {
-    series_of(keyspace.found_entry(key).expect("the slot is still locked"))
+    series_of(keyspace.loaded_entry(key).expect("the slot is still locked"))
 }
 
 #[inline]

@@ -36,7 +36,7 @@ fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&
     let (mut locked, mut log_bytes) = (BTreeMap::new(), 0);
     for (key, timestamp) in samples {
         if !locked.contains_key(key)
-            && let Some(series) = peek(cx, key).filter(|it| it.may_change_destinations(timestamp))
+            && let Some(series) = peek(cx, key)?.filter(|it| it.may_change_destinations(timestamp))
         {
             locked.insert(key, rule_log_bytes(series));
             Links::lock_valid(cx, key)?;
@@ -119,7 +119,7 @@ fn add_within_buckets(
             Err(_) => (0, Attempt::Unhandled),
         }
     });
-    let attempt = edited.map_err(|_| NO_SERIES)?.unwrap_or(Attempt::Unhandled);
+    let attempt = edited.map_err(|error| error.if_wrong_type(NO_SERIES))?.unwrap_or(Attempt::Unhandled);
     if may_differ_in_redis {
         note_other_series_result(cx, key);
     }
@@ -136,7 +136,7 @@ fn add_with_links(
     sample: Sample,
 ) -> Result<Option<u64>, ReplyError> {
     let key = args[1];
-    let policy = if let Some(series) = peek(cx, key) {
+    let policy = if let Some(series) = peek(cx, key)? {
         let policy = policy_of(series, options)?.unwrap_or_else(|| cx.write_defaults(default_policy));
         prepare(cx, args, [(key, sample.timestamp)].into_iter())?;
         policy
@@ -198,7 +198,7 @@ fn add_to_existing<'a>(cx: &mut Cx<'_>, triple: [&'a [u8]; 3], command: &mut Vec
         }
         Attempt::Ignored { newest_timestamp } => Some(newest_timestamp),
         Attempt::Unhandled => {
-            let own_policy = peek(cx, key).ok_or(NO_SERIES)?.settings().duplicate_policy;
+            let own_policy = peek(cx, key)?.ok_or(NO_SERIES)?.settings().duplicate_policy;
             let policy = own_policy.unwrap_or_else(|| *server_policy.insert(cx.write_defaults(default_policy)));
             store(cx, key, sample, policy)?
         }
@@ -232,13 +232,13 @@ fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: WriteWords<'_>) 
     if text == b"*" && is_accepted(cx) {
         // The time of the increment is unknown. The clock of its server can be ahead of this one.
         flag_imported_series(cx, key);
-        return Ok(peek(cx, key).and_then(Series::newest).map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
+        return Ok(peek(cx, key)?.and_then(Series::newest).map_or(now_ms, |newest| newest.timestamp.max(now_ms)));
     }
     match parse_i64(text) {
         // A negative timestamp blocks all later increments with normal timestamps. So a client may use one only if the
         // series already has one.
         Some(negative @ ..0)
-            if cx.session.must_obey() || peek(cx, key).is_some_and(Series::has_negative_timestamps) =>
+            if cx.session.must_obey() || peek(cx, key)?.is_some_and(Series::has_negative_timestamps) =>
         {
             Ok(negative.cast_unsigned())
         }
@@ -248,7 +248,11 @@ fn timestamp_of_increment(cx: &mut Cx<'_>, key: &[u8], options: WriteWords<'_>) 
 
 fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) -> CommandResult {
     let (key, options) = (args[1], WriteWords::new(cx, &args[3..], Some(TIMESTAMP)));
-    let exists = cx.keyspace.collection_for_change(key, ValueType::TimeSeries).map_err(|_| WRONG_TYPE)?.is_some();
+    let exists = cx
+        .keyspace
+        .collection_for_change(key, ValueType::TimeSeries)
+        .map_err(|error| error.if_wrong_type(WRONG_TYPE))?
+        .is_some();
     let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
     let timestamp = timestamp_of_increment(cx, key, options)?;
     if exists {

@@ -21,10 +21,10 @@ fn with_entry<R>(cx: &mut Cx<'_>, key: &[u8], read: impl FnOnce(EntryRef<'_>) ->
     let (location, db) = (cx.keyspace.locate(key), cx.keyspace.db);
     let found = cx.keyspace.slots.with_slot(location.slot, |slot| {
         let db = slot.db(db)?;
-        db.find(location.hash, key).map(|at| read(db.entry(at)))
+        db.find(location.hash, key).map(|at| db.entry(at).load().map(read))
     });
     cx.engine().slots.require_intact(location.slot)?;
-    found.ok_or(ReplyError::NoSuchKey)
+    Ok(found.ok_or(ReplyError::NoSuchKey)??)
 }
 
 /// DEBUG OBJECT key
@@ -75,7 +75,7 @@ pub fn log_size(cx: &mut Cx<'_>, key: &[u8], encoding: &str, name: &str) -> Comm
 pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
     let now_ms = cx.keyspace.now_ms();
     let hasher = cx.engine().keyspace.hasher();
-    let mut whole = Digest::default();
+    let (mut whole, mut outcome) = (Digest::default(), Ok(()));
     for id in SlotId::all() {
         cx.keyspace.slots.with_slot(id, |slot| {
             for (index, db) in slot.dbs() {
@@ -83,13 +83,15 @@ pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
                 while !db.is_empty() && cursor < CURSOR_END {
                     cursor = db.scan(cursor as u32, hasher, |entry| {
                         if !entry.is_expired(now_ms) {
-                            whole.combine(digest::of_entry(index, entry));
+                            outcome =
+                                outcome.and(entry.load()).map(|entry| whole.combine(digest::of_entry(index, entry)));
                         }
                     });
                 }
             }
         });
     }
+    outcome?;
     cx.engine().slots.require_all_intact()?;
     cx.reply.simple(&whole.to_string());
     Ok(())

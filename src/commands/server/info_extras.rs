@@ -14,7 +14,7 @@ use crate::store::hash::HashRef;
 use crate::store::list::ListRef;
 use crate::store::set::SetRef;
 use crate::store::zset::ZsetRef;
-use crate::store::{DbIndex, EntryRef, ValueType};
+use crate::store::{DbIndex, EntryRef, StoredEntry, ValueType};
 
 /// Kinds of memory that Cairn does not have, or does not count separately.
 pub(super) const UNMEASURED_MEMORY: &[&str] = &[
@@ -134,13 +134,13 @@ fn size_of_value(entry: EntryRef<'_>) -> Option<(usize, usize)> {
     })
 }
 
-/// Visits all keys. Redis counts at each write instead, which would slow down all commands.
+/// Visits all readable keys. Redis counts at each write instead, which would slow down all commands.
 pub(super) fn key_sizes(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Keysizes");
     for (db, _) in cx.keyspace.db_counts().iter().enumerate().filter(|(_, counts)| counts.keys > 0) {
         let mut histograms: [BTreeMap<Option<u32>, u64>; HISTOGRAMS.len()] = Default::default();
-        let mut count = |entry: EntryRef<'_>| {
-            if let Some((histogram, size)) = size_of_value(entry) {
+        let mut count = |entry: StoredEntry<'_>| {
+            if let Some((histogram, size)) = entry.load().ok().and_then(size_of_value) {
                 *histograms[histogram].entry(size.checked_ilog2()).or_default() += 1;
             }
         };

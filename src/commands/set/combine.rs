@@ -53,7 +53,7 @@ fn read_sets<'s>(space: &'s mut CommandKeyspace<'_>, keys: &[&[u8]]) -> Result<V
         space.read_collection(key, ValueType::Set)?;
     }
     let space: &'s CommandKeyspace<'_> = space;
-    Ok(keys.iter().map(|key| space.found_entry(key).map(SetRef::new)).collect())
+    Ok(keys.iter().map(|key| space.loaded_entry(key).map(SetRef::new)).collect())
 }
 
 fn reply_members(cx: &mut Cx<'_>, keys: &[&[u8]], operation: SetOperation) -> CommandResult {

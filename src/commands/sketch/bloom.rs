@@ -5,7 +5,7 @@ use cairn_sketch::{Bloom, Chunks, Error, Sketch};
 use super::chunks::{load_chunk, write_chunk};
 use super::{
     BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
-    is_word, parse_in, parse_number, parse_share, read, reply_to_each, room, store, wrong_arity,
+    is_word, missing_if_wrong_type, parse_in, parse_number, parse_share, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::commands::redis_copies::note_key_like_option;
@@ -150,14 +150,14 @@ pub fn insert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// BF.EXISTS key item. As in Redis, a key of another type has no items.
 pub fn exists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = read::<Bloom>(&mut cx.keyspace, args[1]).unwrap_or_default();
+    let filter = read::<Bloom>(&mut cx.keyspace, args[1]).or_else(missing_if_wrong_type)?;
     cx.reply.boolean(filter.is_some_and(|filter| filter.contains(args[2])));
     Ok(())
 }
 
 /// BF.MEXISTS key item [item ...]
 pub fn mexists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = read::<Bloom>(&mut cx.keyspace, args[1]).unwrap_or_default();
+    let filter = read::<Bloom>(&mut cx.keyspace, args[1]).or_else(missing_if_wrong_type)?;
     cx.reply.array(args.len() - 2);
     for (at, item) in args[2..].iter().enumerate() {
         filter.inspect(|filter| prefetch_ahead(filter, &args[2..], at));

@@ -7,7 +7,7 @@ use super::{edit, find, is_word, parse_in, parse_share, read, reply_to_each, roo
 use crate::base::number::parse_i64;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
-use crate::store::EntryRef;
+use crate::store::StoredEntry;
 
 const MISSING: ReplyError = ReplyError::new("CMS: key does not exist");
 
@@ -93,7 +93,7 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Err(Error::Overflow) => return Err(ReplyError::new("CMS: MERGE overflow")),
         sum => sum?,
     };
-    let expiry_ms = cx.keyspace.peek(args[1]).and_then(EntryRef::expiry_ms);
+    let expiry_ms = cx.keyspace.peek(args[1]).and_then(StoredEntry::expiry_ms);
     store_merged(cx, args, sources, sum, expiry_ms)
 }
 

@@ -5,7 +5,7 @@ use cairn_sketch::{Chunks, Cuckoo, CuckooSettings, Error, Sketch};
 use super::chunks::{load_chunk, write_chunk};
 use super::{
     BAD_CAPACITY, CAPACITY_MAX, EXISTS, GROWTH_MAX, NOT_FOUND, UNKNOWN_ARGUMENT, add_effect, edit, find, is_final,
-    parse_in, read, reply_to_each, room, store, wrong_arity,
+    missing_if_wrong_type, parse_in, read, reply_to_each, room, store, wrong_arity,
 };
 use crate::base::number::parse_i64;
 use crate::commands::arguments::value_after;
@@ -196,21 +196,21 @@ pub fn insertnx(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// CF.EXISTS key item. As in Redis, a key of another type has no items.
 pub fn exists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).unwrap_or_default();
+    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).or_else(missing_if_wrong_type)?;
     cx.reply.boolean(filter.is_some_and(|filter| filter.contains(args[2])));
     Ok(())
 }
 
 /// CF.MEXISTS key item [item ...]
 pub fn mexists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).unwrap_or_default();
+    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).or_else(missing_if_wrong_type)?;
     reply_to_each(&mut cx.reply, &args[2..], |reply, item| reply.boolean(filter.is_some_and(|it| it.contains(item))));
     Ok(())
 }
 
 /// CF.COUNT key item
 pub fn count(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).unwrap_or_default();
+    let filter = read::<Cuckoo>(&mut cx.keyspace, args[1]).or_else(missing_if_wrong_type)?;
     cx.reply.unsigned(filter.map_or(0, |filter| filter.count(args[2]) as u64));
     Ok(())
 }

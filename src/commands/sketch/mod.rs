@@ -86,6 +86,11 @@ fn read<'k, S: TypedSketch>(keyspace: &'k mut CommandKeyspace<'_>, key: &[u8]) -
     Ok(keyspace.read_collection(key, S::TYPE)?.map(sketch_of))
 }
 
+/// Lets a key of another type count as missing.
+fn missing_if_wrong_type<T>(error: ReplyError) -> Result<Option<T>, ReplyError> {
+    if error == ReplyError::WrongType { Ok(None) } else { Err(error) }
+}
+
 /// Like [`read`], for a command that writes.
 fn find<'k, S: TypedSketch>(cx: &'k mut Cx<'_>, key: &[u8]) -> Result<Option<&'k S>, ReplyError> {
     Ok(cx.keyspace.collection_for_change(key, S::TYPE)?.map(sketch_of))

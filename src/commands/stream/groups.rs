@@ -125,7 +125,7 @@ pub fn set_id(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 7 {
         return Err(cx.unknown_subcommand(args));
     }
-    let added = cx.keyspace.peek(key).map_or(0, |entry| entry.downcast_large::<Stream>().entries.entries_added);
+    let added = cx.keyspace.loaded_entry(key).map_or(0, |entry| entry.downcast_large::<Stream>().entries.entries_added);
     options.limit_entries_read(cx, added);
     let set = cx.keyspace.edit_stream_state(key, |stream| {
         let set = stream.update_group(name, |entries, group| {

@@ -139,7 +139,7 @@ impl<'a> XreadRequest<'a> {
     fn start(&self, cx: &mut Cx<'_>, key: &[u8], id: &[u8]) -> Result<ReadStart, ReplyError> {
         let is_retry = cx.block_mode == BlockMode::Retry;
         let entry = match cx.keyspace.read_collection(key, ValueType::Stream) {
-            Err(_) if is_retry && self.group.is_none() => return Ok(ReadStart::StreamDeleted),
+            Err(ReplyError::WrongType) if is_retry && self.group.is_none() => return Ok(ReadStart::StreamDeleted),
             entry => entry?,
         };
         let stream = entry.map(|entry| entry.downcast_large::<Stream>());
@@ -262,7 +262,7 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         let ReadStart::After(after) = *from else { continue };
         let Some(entry) = cx.keyspace.peek(key) else { continue };
-        let entries = &entry.downcast_large::<Stream>().entries;
+        let entries = &entry.load()?.downcast_large::<Stream>().entries;
         let Some(start) = after.next().filter(|start| entries.last_id >= *start) else { continue };
         // `+` returns only the last entry, so COUNT has no effect.
         let most = if request.count_max == 0 || *id == b"+" { usize::MAX } else { request.count_max };
@@ -468,7 +468,7 @@ fn reserve_log_for_claims(
     for (key, from) in request.keys.iter().zip(starts) {
         let consumer_ref = ConsumerRef { key, group, consumer };
         let Some(entry) = cx.keyspace.peek(key) else { continue };
-        let stream = entry.downcast_large::<Stream>();
+        let stream = entry.load()?.downcast_large::<Stream>();
         bytes += match from {
             ReadStart::NewForGroup => {
                 let idle_bytes = request.claim_idle_ms.zip(stream.group(group)).map_or(0, |(idle_ms, group)| {

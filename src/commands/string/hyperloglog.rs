@@ -131,7 +131,7 @@ pub fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     cx.keyspace.notify(notify::STRING, "pfadd", target);
     if propagates_result {
         let db = cx.keyspace.db;
-        let commands = cx.keyspace.peek(target).map_or(Vec::new(), |entry| rebuild_effect(entry, db, target));
+        let commands = cx.keyspace.loaded_entry(target).map_or(Vec::new(), |entry| rebuild_effect(entry, db, target));
         cx.keyspace.effect.extend(commands);
     }
     cx.reply.ok();

@@ -90,7 +90,7 @@ impl<'a> CombineRequest<'a> {
         let keys = usize::try_from(count).ok().and_then(|count| rest.get(..count)).ok_or(ReplyError::Syntax)?;
         for key in keys {
             if let Some(entry) = cx.keyspace.read(key) {
-                InputSet::of(entry)?;
+                InputSet::of(entry.load()?)?;
             }
         }
         let mut this = CombineRequest {
@@ -144,7 +144,7 @@ impl<'a> CombineRequest<'a> {
 
     /// Returns the inputs with their weights, in the order in which they are combined.
     fn weighted_inputs<'s>(&self, cx: &'s Cx<'_>) -> Result<Vec<(InputSet<'s>, f64)>, ReplyError> {
-        let source = |key: &&[u8]| cx.keyspace.found_entry(key).map_or(Ok(InputSet::Missing), InputSet::of);
+        let source = |key: &&[u8]| cx.keyspace.loaded_entry(key).map_or(Ok(InputSet::Missing), InputSet::of);
         let sources = self.keys.iter().map(source).collect::<Result<Vec<_>, _>>()?;
         let mut weighted: Vec<_> = sources.into_iter().zip(self.weights.iter().copied()).collect();
         if self.operation != ZsetOperation::Difference {

@@ -91,7 +91,7 @@ fn first_existing_zset<'a>(cx: &mut Cx<'_>, keys: &[&'a [u8]]) -> Result<Option<
             Ok(None) => {}
             Ok(Some(_)) => return Ok(Some(key)),
             // For a client that is already blocked, keys of other types do not matter.
-            Err(_) if cx.block_mode == BlockMode::Retry => {}
+            Err(ReplyError::WrongType) if cx.block_mode == BlockMode::Retry => {}
             Err(error) => return Err(error),
         }
     }

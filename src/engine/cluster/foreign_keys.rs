@@ -15,7 +15,7 @@ use crate::engine::propagation::feeds::Propagator;
 use crate::engine::state::Engine;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
-use crate::store::{DbIndex, EntryRef, SlotGuard};
+use crate::store::{DbIndex, SlotGuard, StoredEntry};
 
 /// Replicas need a DEL for each key. So a database with more keys is removed in steps of about this size.
 const KEYS_PER_LOCK: usize = 1000;
@@ -97,7 +97,7 @@ impl Engine {
         }
         let mut keys = Vec::new();
         while *cursor < CURSOR_END && (!is_large || keys.len() < KEYS_PER_LOCK) {
-            let keep = |entry: EntryRef<'_>| keys.push(entry.key().to_vec());
+            let keep = |entry: StoredEntry<'_>| keys.push(entry.key().to_vec());
             *cursor = db.scan(*cursor as u32, self.keyspace.hasher(), keep);
         }
         if is_large {

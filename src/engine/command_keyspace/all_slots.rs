@@ -14,7 +14,7 @@ use crate::engine::propagation::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree;
-use crate::store::{Db, DbIndex, DbRef, EntryRef, SlotData};
+use crate::store::{Db, DbIndex, DbRef, SlotData, StoredEntry};
 
 /// Number of attempts to find a random key that has not expired. If all attempts fail, a scan looks for such a key.
 const RANDOM_TRIES_MAX: usize = 16;
@@ -96,7 +96,7 @@ impl CommandKeyspace<'_> {
         id: SlotId,
         cursor: u32,
         limit: usize,
-        mut visit: impl FnMut(EntryRef<'_>),
+        mut visit: impl FnMut(StoredEntry<'_>),
     ) -> Option<u32> {
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());
         let (limit, keyspace) = (limit.min(ENTRIES_PER_LOCK), self.shared_keyspace);

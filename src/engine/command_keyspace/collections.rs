@@ -1,17 +1,18 @@
 //! Access to collections: checks the type of a key, changes the collection in place, and removes the key if the
 //! collection is empty.
 
-use super::{CommandKeyspace, Intent, KeyLocation};
+use super::{CommandKeyspace, Intent, KeyLocation, LOADED};
 use crate::engine::messages::notify;
 use crate::resp::ReplyError;
 use crate::store::entry_table::EntryPosition;
 use crate::store::lazyfree;
 use crate::store::stream::Stream;
-use crate::store::{CollectionValue, Entry, EntryRef, ValueType};
+use crate::store::{CollectionValue, Entry, EntryRef, StoredEntry, ValueType};
 
-/// Returns the entry, or an error if its type is not `value_type`.
-fn of_type(entry: EntryRef<'_>, value_type: ValueType) -> Result<EntryRef<'_>, ReplyError> {
-    if entry.has_type(value_type) { Ok(entry) } else { Err(ReplyError::WrongType) }
+/// Loads the value of an entry. Fails if its type is not `value_type`.
+#[inline]
+fn of_type(entry: StoredEntry<'_>, value_type: ValueType) -> Result<EntryRef<'_>, ReplyError> {
+    if entry.has_type(value_type) { Ok(entry.load()?) } else { Err(ReplyError::WrongType) }
 }
 
 impl CommandKeyspace<'_> {
@@ -35,10 +36,15 @@ impl CommandKeyspace<'_> {
 
     /// Returns the entry of a key that the command has already looked up. Takes `&self`, so that a command can read
     /// several entries at once.
-    pub fn found_entry(&self, key: &[u8]) -> Option<EntryRef<'_>> {
+    pub fn found_entry(&self, key: &[u8]) -> Option<StoredEntry<'_>> {
         let location = self.locate(key);
         let db = self.slots.used_slot(location.slot)?.db(self.db)?;
         db.find(location.hash, key).map(|at| db.entry(at)).filter(|entry| !entry.is_expired(self.now_ms()))
+    }
+
+    /// Like [`CommandKeyspace::found_entry`], for a key whose value the command has already loaded or written.
+    pub fn loaded_entry(&self, key: &[u8]) -> Option<EntryRef<'_>> {
+        self.found_entry(key).map(|entry| entry.load().expect(LOADED))
     }
 
     /// Lets `change` edit the collection of a key, if the key exists. `change` returns the number of changes and a
@@ -100,7 +106,7 @@ impl CommandKeyspace<'_> {
         let (location, at) = self.find_for(Intent::Write, key);
         if let Some(at) = at {
             of_type(self.entry(location, at), value_type)?;
-            self.db_for_change(location).update(at, replace);
+            self.db_for_change(location).update(at, replace)?;
         } else {
             self.insert_collection(location, key, make());
         }
@@ -128,7 +134,7 @@ impl CommandKeyspace<'_> {
         let Some(at) = at else { return Ok(None) };
         of_type(self.entry(location, at), ValueType::Stream)?;
         let (changes, result) =
-            self.db_for_item_change(location).update(at, |entry| change(entry.downcast_large_mut::<Stream>()));
+            self.db_for_item_change(location).update(at, |entry| change(entry.downcast_large_mut::<Stream>()))?;
         if changes > 0 {
             self.record_change(location, key);
             self.count_changes(location, changes);
@@ -144,8 +150,10 @@ impl CommandKeyspace<'_> {
         key: &[u8],
         change: impl FnOnce(&mut Entry) -> (u64, R),
     ) -> R {
-        let ((changes, result), is_empty) =
-            self.db_for_item_change(location).update(at, |entry| (change(entry), entry.view().is_empty_collection()));
+        let ((changes, result), is_empty) = self
+            .db_for_item_change(location)
+            .update(at, |entry| (change(entry), entry.view().is_empty_collection()))
+            .expect(LOADED);
         if is_empty {
             lazyfree::free_entry(self.db_for_change(location).remove(at));
         }

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{CommandKeyspace, Intent};
+use super::{CommandKeyspace, Intent, LOADED};
 use crate::engine::messages::notify;
 use crate::engine::propagation::effect::hdel_effect_bytes;
 use crate::store::entry_table::scan_position;
@@ -26,6 +26,7 @@ impl CommandKeyspace<'_> {
             HashMut::for_removal(entry).remove_all(names);
             entry.view().is_empty_collection()
         });
+        let is_empty = is_empty.expect(LOADED);
         if is_empty {
             lazyfree::free_entry(self.db_for_change(location).remove(at));
         }

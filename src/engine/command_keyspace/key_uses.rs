@@ -12,7 +12,7 @@ use super::{CommandKeyspace, KeyLocation};
 use crate::base::random;
 use crate::engine::Engine;
 use crate::metrics::key_uses::KeyUseCounts;
-use crate::store::EntryRef;
+use crate::store::StoredEntry;
 use crate::store::access_clock::{AccessClock, ClockFormat};
 use crate::store::entry_table::EntryPosition;
 
@@ -39,7 +39,7 @@ impl CountedKeys {
 
 /// Returns the new access clock of a key that a command uses now.
 #[inline(always)]
-pub(super) fn clock_after_use(clock: AccessClock, counts: &KeyUseCounts, entry: EntryRef<'_>) -> u32 {
+pub(super) fn clock_after_use(clock: AccessClock, counts: &KeyUseCounts, entry: StoredEntry<'_>) -> u32 {
     if let ClockFormat::Lhd { is_volatile } = clock.format
         && (!is_volatile || entry.expiry_ms().is_some())
     {
@@ -50,7 +50,7 @@ pub(super) fn clock_after_use(clock: AccessClock, counts: &KeyUseCounts, entry: 
 
 impl Engine {
     /// Returns the new access clock of a key that a query returns or reads now.
-    pub fn clock_after_query(&self, clock: AccessClock, entry: EntryRef<'_>) -> u32 {
+    pub fn clock_after_query(&self, clock: AccessClock, entry: StoredEntry<'_>) -> u32 {
         let ClockFormat::Lhd { .. } = clock.format else { return clock.after_access(entry.lru(), random::below) };
         let counts = self.statistics.query_key_uses.lock();
         counts.lookups.add(1);

@@ -162,7 +162,8 @@ impl SlotCursor {
         let end = db.view().bucket_count().min(self.bucket + BUCKETS_PER_STEP);
         if let Some((key, mut cursor)) = self.large_keys.pop() {
             let at = db.find(hasher.hash(&key), &key);
-            if at.is_some_and(|at| db.rearrange(at, |entry| entry.defragment_part(&mut cursor, relocator))) {
+            if at.is_some_and(|at| db.rearrange(at, |entry| entry.defragment_part(&mut cursor, relocator)) == Ok(true))
+            {
                 self.large_keys.push((key, cursor));
             }
         } else if self.bucket < end {

@@ -33,7 +33,7 @@ use crate::engine::state::Engine;
 use crate::store::access_clock::{AccessClock, ClockFormat, LfuConfig};
 use crate::store::eviction_pool::EvictionCandidate;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
-use crate::store::{DbRef, EntryRef, Keyspace};
+use crate::store::{DbRef, Keyspace, StoredEntry};
 
 /// A run ends after this many outdated candidates in a row. The pool is smaller, so some come from a new sample.
 const OUTDATED_CANDIDATES_MAX: u32 = 128;
@@ -278,7 +278,7 @@ impl EvictionRun<'_> {
 
     /// Returns `None` if the policy does not evict this key.
     #[inline]
-    fn score(&self, entry: EntryRef<'_>) -> Option<u64> {
+    fn score(&self, entry: StoredEntry<'_>) -> Option<u64> {
         match self.config.maxmemory_policy {
             MaxmemoryPolicy::VolatileTtl => Some(u64::MAX - entry.expiry_ms()?),
             _ if self.is_volatile() && entry.expiry_ms().is_none() => None,

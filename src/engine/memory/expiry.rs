@@ -21,7 +21,7 @@ use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::slot::{DbIndex, NO_EXPIRY_MS};
 use crate::store::stream::Stream;
-use crate::store::{DbMut, EntryRef, SlotGuard, ValueType};
+use crate::store::{DbMut, SlotGuard, StoredEntry, ValueType};
 
 use crate::engine::clients::blocking;
 use crate::engine::locks::global_lock::SharedGuard;
@@ -278,7 +278,7 @@ struct DueKeys {
 
 impl DueKeys {
     /// Returns the time of the next visit. A key with expired parts stays due, and the next cycle finds its new time.
-    fn visit(&mut self, entry: EntryRef<'_>, now_ms: u64) -> u64 {
+    fn visit(&mut self, entry: StoredEntry<'_>, now_ms: u64) -> u64 {
         if entry.is_expired(now_ms) {
             self.expired.push(entry.key().to_vec());
             return NO_EXPIRY_MS;
@@ -295,7 +295,10 @@ impl DueKeys {
 /// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate.
 fn sweep_producers(engine: &Engine, mut db: DbMut<'_, '_>, key: &[u8], now_ms: u64) {
     let at = db.find(engine.keyspace.hasher().hash(key), key).expect("the slot was locked since the key was found");
-    db.update(at, |entry| entry.downcast_large_mut::<Stream>().producers.iter_mut().for_each(|all| all.sweep(now_ms)));
+    // An unreadable stream stays due, so the next cycle tries again.
+    _ = db.update(at, |entry| {
+        entry.downcast_large_mut::<Stream>().producers.iter_mut().for_each(|all| all.sweep(now_ms))
+    });
 }
 
 /// A hash that has expired fields.
@@ -310,24 +313,28 @@ struct ExpiringHash<'a> {
 
 impl ExpiringHash<'_> {
     /// Removes at most [`FIELDS_PER_LOCK`] expired fields, and the hash if it becomes empty. Returns the earliest
-    /// expiry that remains.
+    /// expiry that remains. An unreadable hash stays as it is, and is due again in the next cycle.
     fn expire_fields(&self, slot: &mut SlotGuard<'_>, events: &mut BackgroundEvents<'_>) -> Option<u64> {
         let (key, hasher) = (self.key, self.engine.keyspace.hasher());
         let db = slot.db_or_empty(self.index);
         // The key may have another type now.
         let at = db.find(hasher.hash(key), key).filter(|at| db.entry(*at).value_type() == ValueType::Hash)?;
-        let names = HashRef::new(db.entry(at)).expired_fields(self.now_ms, FIELDS_PER_LOCK);
+        let entry = db.entry(at).load().ok()?;
+        let names = HashRef::new(entry).expired_fields(self.now_ms, FIELDS_PER_LOCK);
         let bytes = hdel_effect_bytes(key, &names);
         if self.propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
-            return earliest_field_expiry_ms(db.entry(at));
+            return earliest_field_expiry_ms(entry);
         }
         if self.engine.keyspace.has_observers() {
             self.engine.keyspace.notify(self.id, slot, &Change::Items { db: self.index, hash: hasher.hash(key) });
         }
-        let (left_ms, is_empty) = slot.db_mut(self.index).update(at, |entry| {
-            HashMut::for_removal(entry).remove_all(&names);
-            (earliest_field_expiry_ms(entry.view()), entry.view().is_empty_collection())
-        });
+        let (left_ms, is_empty) = slot
+            .db_mut(self.index)
+            .update(at, |entry| {
+                HashMut::for_removal(entry).remove_all(&names);
+                (earliest_field_expiry_ms(entry.view()), entry.view().is_empty_collection())
+            })
+            .ok()?;
         if is_empty {
             self.engine.keyspace.notify_before_removal(self.id, slot, self.index, at);
             lazyfree::free_entry(slot.db_mut(self.index).remove(at));

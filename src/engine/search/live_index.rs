@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use cairn_search::{
-    Backlog, Definition, Index, NamedDefinition, Pressure, RowError, Snapshot, Statistics, TextSettings, Version,
-    WorkBudget,
+    Backlog, Definition, Index, NamedDefinition, Pressure, Snapshot, Statistics, TextSettings, Version, WorkBudget,
 };
 use parking_lot::Mutex;
 
@@ -15,7 +14,7 @@ use super::new_keys::NewKeys;
 use super::previous::PreviousMemory;
 use super::refresh::KEYS_PER_LOCK;
 use super::room::{Growth, Room};
-use super::rows::read_row;
+use super::rows::{RowFailure, read_row};
 use super::stale_slots::{GROUP_COUNT, Group, Groups, StaleSlots};
 use super::{Host, SlotAccess, SlotBusy};
 use crate::base::hash::KeyHasher;
@@ -27,7 +26,7 @@ use crate::engine::Engine;
 use crate::engine::persistence_state::restriction;
 use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::{DbRef, EntryRef};
+use crate::store::{DbRef, StoredEntry};
 
 /// Each index copies a row. For a row of this size, it first checks the room.
 const LARGE_ROW_BYTES: usize = 4 << 10;
@@ -111,7 +110,7 @@ pub struct TermCount {
 #[derive(Clone, Default)]
 pub struct Failures {
     pub count: u64,
-    pub last: Option<(Vec<u8>, RowError)>,
+    pub last: Option<(Vec<u8>, RowFailure)>,
 }
 
 /// The index has no room for a document.
@@ -353,7 +352,7 @@ impl LiveIndex {
         self: &Arc<LiveIndex>,
         id: SlotId,
         key: &[u8],
-        entry: Option<EntryRef<'_>>,
+        entry: Option<StoredEntry<'_>>,
         now_ms: u64,
     ) -> Result<(), NoRoom> {
         let entry = entry.filter(|_| !self.skips(id, key));

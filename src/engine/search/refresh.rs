@@ -16,7 +16,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::{clock, memory};
 use crate::engine::Engine;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::{DbRef, EntryRef};
+use crate::store::{DbRef, StoredEntry};
 
 /// A step ends after this many keys.
 pub(super) const KEYS_PER_LOCK: usize = 64;
@@ -268,7 +268,7 @@ impl<'a> Pass<'a> {
         self.places = places;
     }
 
-    fn read_key(&mut self, at: usize, step: &mut Step, entry: EntryRef<'_>) {
+    fn read_key(&mut self, at: usize, step: &mut Step, entry: StoredEntry<'_>) {
         let reader = &mut self.readers[at];
         if reader.group.bits & Group::of(step.id).bits == 0 {
             return;

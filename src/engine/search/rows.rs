@@ -3,19 +3,32 @@
 use cairn_search::{Definition, KeyType, Row, RowError};
 
 use crate::store::hash::HashRef;
-use crate::store::{EntryRef, ValueType};
+use crate::store::{StoredEntry, UnreadableValue, ValueType};
 use crate::types::json::root_of;
 
+/// The reason why a key cannot be indexed.
+#[derive(Clone)]
+pub enum RowFailure {
+    Unreadable(UnreadableValue),
+    Invalid(RowError),
+}
+
+impl From<UnreadableValue> for RowFailure {
+    fn from(error: UnreadableValue) -> RowFailure {
+        RowFailure::Unreadable(error)
+    }
+}
+
 /// Returns `None` if the key does not belong to the index at this time. Its prefix must already be checked.
-pub fn read_row(definition: &Definition, entry: EntryRef<'_>, now_ms: u64) -> Result<Option<Row>, RowError> {
+pub fn read_row(definition: &Definition, entry: StoredEntry<'_>, now_ms: u64) -> Result<Option<Row>, RowFailure> {
     let (mut row, key, mut expiry_ms) = (Row::default(), entry.key(), entry.expiry_ms());
     match (definition.key_type, entry.value_type()) {
         _ if entry.is_expired(now_ms) => return Ok(None),
-        (KeyType::Json, ValueType::Json) if definition.accepts_json(key, root_of(entry)) => {
-            row.read_json(definition, root_of(entry))?;
+        (KeyType::Json, ValueType::Json) if definition.accepts_json(key, root_of(entry.load()?)) => {
+            row.read_json(definition, root_of(entry.load()?)).map_err(RowFailure::Invalid)?;
         }
         (KeyType::Hash, ValueType::Hash) => {
-            let hash = HashRef::new(entry);
+            let hash = HashRef::new(entry.load()?);
             if hash.may_have_expiries() {
                 if hash.unexpired_len(now_ms) == 0 {
                     return Ok(None);
@@ -30,7 +43,7 @@ pub fn read_row(definition: &Definition, entry: EntryRef<'_>, now_ms: u64) -> Re
             if !definition.accepts_hash(key, get) {
                 return Ok(None);
             }
-            row.read_hash(definition, get)?;
+            row.read_hash(definition, get).map_err(RowFailure::Invalid)?;
         }
         _ => return Ok(None),
     }

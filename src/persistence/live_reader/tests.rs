@@ -135,6 +135,7 @@ fn contents(engine: &Engine) -> BTreeMap<(DbIndex, Vec<u8>), Digest> {
         let mut cursor = 0;
         while cursor < CURSOR_END {
             cursor = db.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
+                let entry = entry.load().unwrap();
                 let mut digest = digest::of_entry(index, entry);
                 if entry.value_type() == ValueType::Stream {
                     for consumer in entry.downcast_large::<Stream>().groups().flat_map(|(_, group)| group.consumers()) {
@@ -203,6 +204,21 @@ fn readers_see_the_slot_as_it_was_when_they_began() {
 }
 
 #[test]
+fn an_unreadable_value_fails_the_read() {
+    // In the last cases, a writer reads the key before the scan does.
+    for (key, write) in [("{t}1", "PING"), ("{t}list", "PING"), ("{t}1", "SET {t}1 new"), ("{t}list", "DEL {t}list")] {
+        let mut server = filled_server();
+        let engine = server.engine.clone();
+        server.run(&format!("PEXPIREAT {key} {}", crate::store::stored_entry::UNREADABLE_EXPIRY_MS));
+        let reader = slot_reader(&engine, &Config::default(), FeatureSet::REDIS_FORMAT);
+        let _observer = engine.keyspace.add_observer(reader.clone());
+        assert!(!server.run(write).starts_with('-'), "{write}");
+        let error = reader.read(&engine.keyspace, &mut Writer(|| ()), &mut |_, _| Ok(())).unwrap_err();
+        assert!(error.to_string().contains("the value of a key cannot be read"), "{key}, {write}: {error}");
+    }
+}
+
+#[test]
 fn a_change_of_one_item_reads_little() {
     let mut server = filled_server();
     let engine = server.engine.clone();
@@ -247,13 +263,15 @@ fn a_reader_that_falls_behind_needs_little_memory() {
 fn add_pending(engine: &Engine, ids: impl Iterator<Item = StreamId>) {
     let (mut slot, key) = (engine.keyspace.lock(slot()), b"{t}stream");
     let at = slot.db(0).unwrap().find(engine.keyspace.hasher().hash(key), key).unwrap();
-    slot.db_mut(0).update(at, |entry| {
-        entry.downcast_large_mut::<Stream>().update_group(b"g0", |_, group| {
-            let (consumer, _) = group.find_or_add_consumer(b"restored", 7);
-            let pending = PendingEntry { consumer, delivery_time_ms: FAR_FUTURE_MS, delivery_count: 0 };
-            ids.for_each(|id| group.set_pending(id, pending));
+    slot.db_mut(0)
+        .update(at, |entry| {
+            entry.downcast_large_mut::<Stream>().update_group(b"g0", |_, group| {
+                let (consumer, _) = group.find_or_add_consumer(b"restored", 7);
+                let pending = PendingEntry { consumer, delivery_time_ms: FAR_FUTURE_MS, delivery_count: 0 };
+                ids.for_each(|id| group.set_pending(id, pending));
+            })
         })
-    });
+        .unwrap();
 }
 
 fn random_group_change(rng: &mut Rng, kinds: u64) -> String {

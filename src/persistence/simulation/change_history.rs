@@ -143,8 +143,9 @@ pub fn visit_digests(engine: &Engine, slot: SlotId, mut visit: impl FnMut(DbInde
     for (db, database) in engine.keyspace.lock(slot).dbs() {
         let mut cursor = 0;
         while !database.is_empty() && cursor < CURSOR_END {
-            cursor =
-                database.scan(cursor as u32, engine.keyspace.hasher(), |entry| visit(db, digest::of_entry(db, entry)));
+            cursor = database.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
+                visit(db, digest::of_entry(db, entry.load().unwrap()))
+            });
         }
     }
 }

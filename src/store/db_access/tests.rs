@@ -29,7 +29,7 @@ fn expire(mut db: DbMut<'_, '_>, hasher: &KeyHasher, now_ms: u64) -> (Vec<Vec<u8
 fn set(mut db: DbMut<'_, '_>, keyspace: &Keyspace, key: &[u8], expiry_ms: Option<u64>) {
     let hash = keyspace.hasher().hash(key);
     match db.find(hash, key) {
-        Some(at) => db.update(at, |entry| entry.set_expiry(expiry_ms)),
+        Some(at) => db.overwrite(at, |mut entry| entry.set_expiry(expiry_ms)),
         None => {
             let at = db.insert(hash, Entry::new_string(key, b"", expiry_ms, StringEncoding::Auto, 0));
             assert_eq!(db.entry(at).key(), key);

@@ -25,7 +25,7 @@ pub(super) use self::commit_lock::ChangedSlot;
 pub(super) use self::old_value::{KeyChange, OldValue};
 use super::indexer::INDEXED_DB;
 use super::series::series_of;
-use super::{DbIndex, EntryRef, ValueType};
+use super::{DbIndex, EntryRef, StoredEntry, ValueType};
 use crate::base::budget::{Budget, Lease};
 use crate::base::memory::{self, Gauge};
 
@@ -133,7 +133,7 @@ impl Views {
     }
 
     /// Adds a copy of `entry` to its old value, if a view needs it. The slot must be locked.
-    pub(super) fn copy_if_needed(&self, db: DbIndex, entry: EntryRef<'_>, change: KeyChange, old: &mut OldValue) {
+    pub(super) fn copy_if_needed(&self, db: DbIndex, entry: StoredEntry<'_>, change: KeyChange, old: &mut OldValue) {
         if self.is_empty() {
             return;
         }
@@ -145,7 +145,11 @@ impl Views {
                 && view.old_values.lock().accepts(entry.key())
         };
         let budget = self.all.read().iter().find(needs_copy).map(|view| view.budget.clone());
-        budget.inspect(|budget| old.copy(entry, change, budget));
+        if let Some(budget) = budget
+            && let Ok(entry) = entry.load()
+        {
+            old.copy(entry, change, &budget);
+        }
     }
 
     /// Gives the old values of a slot to the views. The caller holds the slot and the commit lock.

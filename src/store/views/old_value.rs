@@ -9,7 +9,7 @@ use crate::base::budget::{Budget, Lease};
 use crate::base::memory::{self, Gauge};
 use crate::store::series::labels::Listing;
 use crate::store::series::{listing_of, series_of};
-use crate::store::{Entry, EntryRef, ValueType};
+use crate::store::{Entry, EntryRef, StoredEntry, ValueType};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum KeyChange {
@@ -39,11 +39,11 @@ pub(in crate::store) struct Copied<T> {
 
 impl OldValue {
     /// Returns the value without a copy.
-    pub fn of(entry: EntryRef<'_>, change: KeyChange) -> OldValue {
+    pub fn of(entry: StoredEntry<'_>, change: KeyChange) -> OldValue {
         match entry.value_type() {
             _ if change == KeyChange::Inserted => OldValue::Missing,
             ValueType::Hash | ValueType::Json => OldValue::Document(None),
-            ValueType::TimeSeries => OldValue::Series(listing_of(entry).cloned(), None),
+            ValueType::TimeSeries => OldValue::Series(listing_of(entry.0).cloned(), None),
             _ => OldValue::Missing,
         }
     }

@@ -15,7 +15,7 @@ use crate::store::access_clock::ClockFormat;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, DbMut, EntryRef, PrefetchRange, SlotGuard};
+use crate::store::{DbIndex, DbMut, PrefetchRange, SlotGuard, StoredEntry};
 
 const SLOTS_PER_BATCH: usize = 16;
 /// After a large victim, LHD takes up to this many times `maxmemory-samples`.
@@ -146,7 +146,7 @@ impl Sampler {
     }
 
     #[inline]
-    fn score_sample(&mut self, run: &EvictionRun<'_>, entry: EntryRef<'_>) -> Option<u64> {
+    fn score_sample(&mut self, run: &EvictionRun<'_>, entry: StoredEntry<'_>) -> Option<u64> {
         let score = run.score(entry)?;
         if let ClockFormat::Lhd { .. } = run.clock.format {
             self.lhd_samples.add_key(run.clock.lhd.history(entry.lru()));

@@ -177,7 +177,7 @@ impl Replica {
             let slot = keyspace.lock(SlotId::of_key(key.as_bytes()));
             let db = slot.db(0)?;
             let at = db.find(keyspace.hasher().hash(key.as_bytes()), key.as_bytes())?;
-            Some(String::from_utf8_lossy(db.entry(at).value()).into_owned())
+            Some(String::from_utf8_lossy(db.entry(at).load().unwrap().value()).into_owned())
         };
         ["{a}1", "{a}2", "b", "c"].map(|key| value(key).unwrap_or("-".into())).join(" ")
     }
