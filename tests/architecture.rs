@@ -116,11 +116,8 @@ const SYNCING_FILES: &[&str] = &[
     "persistence/log_directory.rs",
     // Measures the time of a sync.
     "tool/doctor/disk.rs",
-    // The files of the catalog.
-    "engine/catalog/file.rs",
-    "engine/catalog/history/writer.rs",
-    "engine/catalog/payload_file.rs",
-    "engine/catalog/transaction.rs",
+    // Removes the files of an older disk format when the new manifest is durable.
+    "persistence/catalog/migration.rs",
 ];
 
 const FILE_LINES_MAX: usize = 900;

@@ -454,7 +454,7 @@ fn resume_stream(input: &mut Input<'_>) {
     writer.add_mark(StreamMark { offset: input.number(), database: 0 }).unwrap();
     storage.open(replication::MARKS_FILE_NAME).unwrap().write_at(input.bytes(40), 8).unwrap();
     let Ok(Some(stored)) = StoredStream::read(&storage) else { return };
-    let log = LoadedLog { sequences: &sequences, has_refused_slots: false, catalog_digest: 1, boot_id: &[1] };
+    let log = LoadedLog { sequences: &sequences, has_refused_slots: false, migrated_sequence: 0, boot_id: &[1] };
     if let Ok(stream) = resume::resume(&stored, log) {
         assert!(stream.first_offset <= stream.end() && stream.start == replication::block_start(stream.start));
         assert!(stream.marks.iter().all(|mark| (stream.first_offset..=stream.end()).contains(&mark.offset)));

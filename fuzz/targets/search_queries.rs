@@ -5,15 +5,19 @@
 //! - A definition comes back from its stored form.
 //! - The hits do not depend on the segments.
 //! - A pipeline accepts its own part.
-//! - The input is also a message of another shard, an entry of the history of indexes, and a list of suggestions.
+//! - The input is also a message of another shard, an undo of disk format 2, effects of the catalog, and a list of suggestions.
 #![no_main]
 
 use std::sync::Arc;
 
+use cairn::engine::catalog::effects::CatalogEffects;
+use cairn::engine::catalog::stored::StoredCatalog;
+use cairn::log::record::read_trusted;
+use cairn::log::slot_log_reader::raw_records;
 use cairn_search::{
     AggregateError, Aggregation, Completion, Definition, Definitions, Dialect, Expression, Index, Item, Marker,
-    NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Rollback, Row,
-    Scalar, Scorer, SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary, Undo,
+    NamedDefinition, Order, Original, Pipeline, PipelineOptions, Query, QueryError, QueryOptions, Row, Scalar, Scorer,
+    SearchOptions, Snapshot, Step, Suggestion, Suggestions, Summary,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -82,10 +86,15 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(Item::decode(&stored).map(|again| again.encode()).as_ref(), Some(&stored));
     stored.splice(input.len() % stored.len().., text.iter().copied());
     let _ = Item::decode(&stored);
-    if let Some(undo) = Undo::decode(input) {
-        let mut rollback = Rollback::new(&Definitions::default());
-        rollback.apply(undo);
-        assert!(Definitions::decode(&rollback.finish().encode()).is_some());
+    let (mut effects, mut log) = (CatalogEffects::default(), Vec::new());
+    values.iter().for_each(|line| effects.push(&Vec::from_iter(line.split(|byte| *byte == b' '))));
+    effects.write_records(1, 0, &mut log);
+    if let Ok(catalog) = StoredCatalog::replay(raw_records(&log).map(|raw| Ok(read_trusted(raw).0))) {
+        assert!(Definitions::decode(&catalog.indexes.encode()).is_some());
+    }
+    let mut earlier = Definitions::default();
+    if earlier.undo(input).is_some() {
+        assert!(Definitions::decode(&earlier.encode()).is_some());
     }
     let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
     let _ = (aggregate(&definition, &snapshots[0], text, values.last().unwrap_or(first)), Definitions::decode(input));

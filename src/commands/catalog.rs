@@ -4,59 +4,37 @@ use std::sync::Arc;
 
 use cairn_search::{Definitions, Dictionary, Item, ItemName};
 
+use crate::base::key_slot::SlotId;
 use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::cluster::coverage::Layout;
-use crate::engine::catalog::{CatalogError, CatalogStore};
+use crate::engine::catalog::Catalog;
+use crate::engine::catalog::effects::CatalogEffects;
+use crate::execution::effects::log_stopped_error;
 use crate::execution::{CommandResult, Cx};
-use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
 use crate::types::features::Feature;
 
-/// Calls `work`, and counts one change of the data set. The log gets nothing, because each record belongs to a slot.
-/// Outside a transaction or script, the change is stored at once, unless the command has called [`include_catalog`].
-pub(super) fn change_catalog<R>(
+/// Lets `change` edit a copy of the catalog. If it succeeds, the copy becomes the catalog, and the difference becomes
+/// effects of the command. Also starts to build the new indexes. After an error, nothing has changed.
+pub(super) fn change_catalog(
     cx: &mut Cx<'_>,
-    work: impl FnOnce(&CatalogStore) -> Result<R, CatalogError>,
-) -> Result<R, ReplyError> {
-    if cx.in_exec {
-        include_catalog(cx);
+    change: impl FnOnce(&mut Catalog) -> Result<(), String>,
+) -> CommandResult {
+    let engine = cx.engine();
+    engine.keyspace.number_unlogged_change(cx.keyspace.slots.slot(SlotId::CATALOG));
+    let old = engine.catalog.current();
+    let mut new = Catalog::clone(&old);
+    change(&mut new).map_err(|reply| ReplyError::Bytes(reply.into_bytes()))?;
+    if cx.keyspace.pending_effects.are_logged() {
+        let effects = CatalogEffects::between(&old, &new);
+        cx.keyspace.add_catalog_effects(&engine.catalog, &effects).map_err(|error| log_stopped_error(cx, error))?;
+        cx.session.awaits_disk = true;
     }
-    let engine = &cx.worker.engine;
-    let pending = &mut cx.keyspace.pending_effects;
-    // The file of the catalog changes before the replication stream does.
-    let was_in_doubt = pending.set_position_in_doubt(true);
-    let result = work(&engine.catalog).map_err(|error| {
-        pending.set_position_in_doubt(was_in_doubt);
-        if matches!(error, CatalogError::Write(_)) && cx.in_exec && cx.session.undoes_refused_writes() {
-            tracing::warn!("A write of a transaction or script has failed: {error}");
-            pending.refuse(JournalError::Catalog);
-        }
-        match error {
-            CatalogError::Invalid(text) => ReplyError::Bytes(text.into_bytes()),
-            CatalogError::Write(_) => ReplyError::server_state(error.to_string()),
-        }
-    })?;
-    engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
+    let new = Arc::new(new);
+    engine.catalog.replace(new.clone());
     cx.worker.stats.dirty.add(1);
-    Ok(result)
-}
-
-/// Begins a transaction that stores the next changes of the catalog together with the changes of keys.
-pub(super) fn include_catalog(cx: &mut Cx<'_>) {
-    cx.keyspace.pending_effects.include_catalog(&cx.worker.engine.catalog);
-}
-
-/// Like [`change_catalog`], for the definitions of indexes. Also starts to build the new indexes.
-pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitions)) -> CommandResult {
-    let old = cx.engine().catalog.current();
-    change_catalog(cx, |store| {
-        store.update(|catalog| {
-            change(&mut catalog.indexes);
-            Ok(())
-        })
-    })?;
     // After a flush of another database, a primary sends its indexes again in the same transaction.
     if cx.in_exec && cx.session.has_final_writes() {
         cx.worker.engine.indexes.follow_earlier_catalog();
@@ -64,14 +42,21 @@ pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitio
         cx.worker.engine.indexes.follow_catalog();
     }
     // Log the drop, so that an operator can choose the time for a restore.
-    let new = cx.engine().catalog.current();
+    let was_lasting = |name| matches!(old.indexes.item(name), Some(Item::Index(it)) if !it.definition.is_temporary());
     let mut dropped =
-        old.indexes.iter().filter(|it| !it.definition.is_temporary() && new.indexes.get(&it.name).is_none());
+        new.indexes.changed_names(&old.indexes).filter(|name| was_lasting(name) && new.indexes.item(name).is_none());
     if let Some(first) = dropped.next() {
-        let others = if dropped.next().is_some() { " and others" } else { "" };
-        tracing::info!("Dropped {}{others}.", ItemName::Index(first.name.clone()));
+        tracing::info!("Dropped {first}{}.", if dropped.next().is_some() { " and others" } else { "" });
     }
     Ok(())
+}
+
+/// Like [`change_catalog`], for the definitions of indexes.
+pub(super) fn change_indexes(cx: &mut Cx<'_>, change: impl FnOnce(&mut Definitions)) -> CommandResult {
+    change_catalog(cx, |catalog| {
+        change(&mut catalog.indexes);
+        Ok(())
+    })
 }
 
 /// Takes the newer versions among these definitions, and tells the replicas.

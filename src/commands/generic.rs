@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
-use super::catalog::{flush_indexes, include_catalog, send_indexes_to_replicas};
+use super::catalog::{flush_indexes, send_indexes_to_replicas};
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::commands::series::links::Links;
@@ -338,9 +338,6 @@ fn flush_databases(
     // Redis drops its indexes at the flush of any database. Cairn does the same if the flush comes from its
     // primary or from an imported file.
     let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
-    if !keeps_indexes {
-        include_catalog(cx);
-    }
     let shares_indexes = !keeps_indexes && flush_indexes(cx)?;
     let flushed = cx.keyspace.flush(SlotId::all(), databases);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);

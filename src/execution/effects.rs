@@ -9,8 +9,8 @@ use super::context::Cx;
 use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
+use crate::engine::OnExpired;
 use crate::engine::propagation::effect::{Effect, EffectCommand, EffectSink, effect_bytes_for_request};
-use crate::engine::{OnExpired, catalog};
 use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
@@ -123,9 +123,6 @@ pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
 /// Returns the MISCONF error. Uses the stop reason of `sink`, or `error` if the log has already recovered.
 #[cold]
 pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) -> ReplyError {
-    if error == JournalError::Catalog {
-        return ReplyError::server_state(format!("{}see the server log", catalog::WRITE_ERROR));
-    }
     ReplyError::log_write_error(sink.and_then(EffectSink::stop_reason).or_else(|| Some(error.reason())))
 }
 

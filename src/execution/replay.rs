@@ -20,6 +20,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
 use crate::config::{Config, LiveConfig};
+use crate::engine::catalog::stored::CatalogHashes;
 use crate::engine::clients::ClientHandle;
 use crate::engine::command_keyspace::KeyLocation;
 use crate::engine::{CommandKeyspace, Engine, Expiry, Session, Worker};
@@ -235,6 +236,11 @@ impl HistoryRebuilder for ScratchKeyspace {
         emit: &mut dyn FnMut(u16, &[&[u8]]),
     ) -> Result<(), String> {
         let mut records = records.map(Ok);
+        if slot == SlotId::CATALOG {
+            let effects = CatalogHashes::replay(records)?.effects();
+            effects.iter().for_each(|effect| emit(0, &Vec::from_iter(effect.arguments())));
+            return Ok(());
+        }
         let emit_entry = &mut |db: DbIndex, entry: EntryRef<'_>| {
             emit_rebuild_commands(entry, entry.key(), |command| emit(db, command))
         };

@@ -26,9 +26,8 @@ pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
 fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let pending = &cx.keyspace.pending_effects;
     let sequences = pending.old_sequences();
-    let has_changed_catalog = pending.includes_catalog() && cx.engine().catalog.has_uncommitted_changes();
     // A script may handle the refusal of its first write itself, as in Redis.
-    let is_first_of_script = sequences.is_empty() && !has_changed_catalog && cx.command.has(RUNS_SCRIPT);
+    let is_first_of_script = sequences.is_empty() && !pending.includes_catalog() && cx.command.has(RUNS_SCRIPT);
     if is_first_of_script || refusal == JournalError::Failed || !cx.session.undoes_refused_writes() {
         return false;
     }
@@ -41,15 +40,17 @@ fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
 }
 
 /// Restores the slots and the catalog. If this returns an error, the changes of the transaction stay.
-fn undo(cx: &mut Cx<'_>, sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoError> {
+fn undo(cx: &mut Cx<'_>, mut sequences: BTreeMap<SlotId, u64>) -> Result<(), UndoError> {
     let engine = cx.engine();
     let log = engine.feeds.undo_source.get().and_then(|log| log.upgrade()).ok_or(UndoError::IncompleteLog)?;
+    // The old catalog is still in memory. To load it again would rebuild all indexes.
+    let catalog_sequence = sequences.remove(&SlotId::CATALOG);
     let loaded = log.reload_slots(&sequences)?;
     let includes_catalog = cx.keyspace.pending_effects.includes_catalog();
     if includes_catalog {
         engine.catalog.undo();
-        engine.feeds.replication_stream.store_catalog(|| engine.catalog.current().digest());
     }
+    catalog_sequence.inspect(|sequence| cx.keyspace.slots.slot(SlotId::CATALOG).set_sequence(*sequence));
     cx.keyspace.pending_effects.discard();
     // The undone writes must not wake blocked clients.
     cx.keyspace.notifications.take_ready_keys();

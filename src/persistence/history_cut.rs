@@ -9,8 +9,13 @@
 //! | 10, 20, 11 | 13 | up to 10, uncertain: either 20 or 11 is wrong |
 //! | 10, 2, 14 | 13 | up to 2, uncertain: this record may be newer than the moment |
 
+use super::slot_history::visit_slot_history;
 use crate::base::clock;
+use crate::base::key_slot::SlotId;
 use crate::engine::clock_jumps::JUMP_MS_MIN;
+use crate::log::slot_index::SlotIndex;
+use crate::log::slot_log_reader::SlotFault;
+use crate::log::tablespace::TablespaceVersion;
 
 pub(super) struct HistoryCut {
     moment_ms: u64,
@@ -40,6 +45,21 @@ impl HistoryCut {
             count: 0,
             is_uncertain: false,
         }
+    }
+
+    /// Reads all records of a slot.
+    pub fn of_slot(
+        version: &TablespaceVersion,
+        index: &SlotIndex,
+        slot: SlotId,
+        moment_ms: u64,
+    ) -> Result<HistoryCut, SlotFault> {
+        let mut cut = HistoryCut::new(moment_ms);
+        visit_slot_history::<SlotFault>(version, index, slot, &mut Vec::new(), |record| {
+            cut.add(record.header.sequence, record.header.time_ms);
+            Ok(())
+        })?;
+        Ok(cut)
     }
 
     /// Takes the next record of the slot.

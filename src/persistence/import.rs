@@ -343,7 +343,6 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
         sizes: LogSizes::default(),
     };
     let new = LogDirectory::at(path).create_first()?;
-    catalog::set_storage(engine, &new.locked.storage)?;
     let log = LogStore::open(&new.locked, engine, &options)?;
     engine.persistence.begin_loading(source.bytes());
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));

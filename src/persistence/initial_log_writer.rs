@@ -15,6 +15,8 @@ use super::log_store::LogStore;
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::Engine;
+use crate::engine::catalog::Catalog;
+use crate::engine::catalog::effects::CatalogEffects;
 use crate::log::checkpoint::{JournalSource, Pacer};
 use crate::log::record;
 use crate::log::slot_log_batch::{GrowingLog, SlotLogBatch};
@@ -51,6 +53,12 @@ impl<'l> BaseWriter<'l> {
         self.buffered_slots.insert(slot);
         self.buffered_bytes += records.len();
         if self.buffered_bytes < BUFFERED_BYTES_MAX { Ok(()) } else { self.write_buffers() }
+    }
+
+    pub fn add_catalog(&mut self, catalog: &Catalog) -> io::Result<()> {
+        let mut records = Vec::new();
+        CatalogEffects::creating(catalog).write_records(0, 0, &mut records);
+        if records.is_empty() { Ok(()) } else { self.add_run(SlotId::CATALOG, &records) }
     }
 
     /// Adds all keys of a reader that has a [`RecordEncoder`]. Stops at an error of `check`.
@@ -98,7 +106,7 @@ impl<'l> BaseWriter<'l> {
     pub fn publish(mut self, sequences: &[u64], pacer: &mut dyn Pacer) -> io::Result<()> {
         let now_ms = clock::unix_ms().max(self.time_ms);
         // An empty slot needs its number, too. Otherwise recovery would report its earlier records as missing.
-        for (slot, &sequence) in SlotId::all().zip(sequences) {
+        for (slot, &sequence) in SlotId::all_in_log().zip(sequences) {
             let base = self.bases.remove(&slot);
             assert!(base.is_none() || (1..=sequence).contains(&self.sequences[slot.index()]), "numbers ascend");
             // The time in the first slot makes a restore refuse earlier times, even if the data set is empty.
@@ -116,28 +124,37 @@ impl<'l> BaseWriter<'l> {
     }
 }
 
-/// Sends all changes to the empty `log` from now on, and writes the current keys to its slot logs.
+/// Sends all changes to the empty `log` from now on, and writes the current data set to its slot logs.
 pub(super) fn attach_and_fill(engine: &Engine, log: &LogStore, pacer: &mut dyn Pacer) -> io::Result<()> {
     let keyspace = &engine.keyspace;
     let reader = Arc::new(LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(RecordEncoder::unnumbered())));
-    let (observer, sequences, time_ms) = engine.change_feeds(|feeds| {
+    let (observer, sequences, catalog, time_ms) = engine.change_feeds(|feeds| {
         feeds.set_log(Some(log.journal.clone()));
-        (feeds.add_observer(reader.clone()), number_bases(keyspace), clock::unix_ms())
+        (feeds.add_observer(reader.clone()), number_bases(engine), engine.catalog.current(), clock::unix_ms())
     });
     // If the journal accepts no changes, clients cannot write. So the work must end.
     let check_journal = || log.stop_reason().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
     let mut bases = BaseWriter::new(log, sequences.clone(), time_ms);
+    bases.add_catalog(&catalog)?;
     bases.add_keys(&reader, keyspace, pacer, &check_journal)?;
     drop((observer, reader));
     bases.publish(&sequences, pacer)?;
     check_journal()
 }
 
-/// Returns the sequence number for the base of each slot. A slot with keys gets a new number, so it never has 0.
-fn number_bases(keyspace: &Keyspace) -> Vec<u64> {
+/// Returns true if a slot has keys, or if it is the slot of a catalog that is not empty.
+pub(super) fn has_data(engine: &Engine, id: SlotId) -> bool {
+    if id == SlotId::CATALOG {
+        return !engine.catalog.current().is_empty();
+    }
+    engine.keyspace.lock(id).dbs().any(|(_, db)| !db.is_empty())
+}
+
+/// Returns the sequence number for the base of each slot. A slot with data gets a new number, so it never has 0.
+fn number_bases(engine: &Engine) -> Vec<u64> {
     let number = |id| {
-        let mut slot = keyspace.lock(id);
-        if slot.dbs().all(|(_, db)| db.is_empty()) { slot.sequence() } else { slot.increment_sequence() }
+        let (has_data, mut slot) = (has_data(engine, id), engine.keyspace.lock(id));
+        if has_data { slot.increment_sequence() } else { slot.sequence() }
     };
-    SlotId::all().map(number).collect()
+    SlotId::all_in_log().map(number).collect()
 }

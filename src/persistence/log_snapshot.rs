@@ -6,7 +6,7 @@
 use std::io::{self, Write};
 
 use super::history_cut::HistoryCut;
-use super::slot_history::{LogHistory, read_slot_history, visit_slot_history};
+use super::slot_history::{LogHistory, read_slot_history};
 use super::snapshot::SnapshotWriter;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
@@ -51,12 +51,7 @@ pub(super) fn add_earlier_keys(
         if pacer.is_cancelled() {
             return Err(CANCELLED.into());
         }
-        let mut cut = HistoryCut::new(moment_ms);
-        visit_slot_history::<SlotFault>(&log.version, &log.index, slot, &mut buffer, |record| {
-            cut.add(record.header.sequence, record.header.time_ms);
-            Ok(())
-        })
-        .map_err(|fault| fault.to_string())?;
+        let cut = HistoryCut::of_slot(&log.version, &log.index, slot, moment_ms).map_err(|fault| fault.to_string())?;
         is_uncertain |= cut.is_uncertain;
         let history =
             read_slot_history(&log.version, &log.index, slot, &mut buffer).map(|records| records.take(cut.kept_count));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::catalog::migration::{self, Migration};
 use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
 use super::slot_log_totals::{CountInputs, SlotLogTotals};
@@ -108,7 +109,7 @@ struct KeyspaceKeyCounter(Arc<Engine>);
 
 impl LiveKeyCounter for KeyspaceKeyCounter {
     fn live_keys(&self, slot: SlotId) -> Option<u64> {
-        Some(self.0.keyspace.lock(slot).key_count() as u64)
+        (slot != SlotId::CATALOG).then(|| self.0.keyspace.lock(slot).key_count() as u64)
     }
 
     fn live_memory_bytes(&self, slot: SlotId) -> Option<u64> {
@@ -125,7 +126,7 @@ impl LiveKeyCounter for KeyspaceKeyCounter {
 
 impl LogStore {
     /// Opens the log in `directory`, and creates it if there is none. For an existing log, the engine must be empty,
-    /// and gets the keys and the catalog. For a new log, the caller must first store the catalog in the directory.
+    /// and gets the keys and the catalog. A log of an older disk format gets the current one.
     pub fn open(directory: &LockedDirectory, engine: &Arc<Engine>, options: &LogOptions) -> Result<LogStore, String> {
         LogStore::open_with(directory, engine, options, JournalStart::AtOnce)
     }
@@ -141,7 +142,7 @@ impl LogStore {
         let opened =
             Tablespace::open_with(storage.clone(), options.sizes.file_units_max).map_err(|error| failed(&error))?;
         let tablespace = Arc::new(opened.tablespace);
-        let version = tablespace.current();
+        let mut version = tablespace.current();
         let piece_limits =
             PieceLimits { budget: engine.memory.budget.clone(), piece_bytes_max: options.sizes.piece_bytes_max };
         version.fit_to_cache(piece_limits.spare_cache_bytes());
@@ -157,10 +158,14 @@ impl LogStore {
         if options.refuse_truncated && !recovered.truncations.is_empty() {
             return Err(failed(&"the journal ends within a record, and aof-load-truncated is off"));
         }
-        if !opened.is_new {
+        if migration::is_needed(&*storage).map_err(|error| failed(&error))? {
             let last_sequence = |slot| recovered.last_sequence(slot, version.slot_log(slot).last_sequence);
-            catalog::recover(engine, directory, &last_sequence)?;
-            engine.persistence.begin_loading(bytes_to_load(&version, &recovered));
+            let migration = Migration::read(&*storage, &last_sequence).map_err(|reason| failed(&unreadable(reason)))?;
+            migration
+                .publish(&tablespace)
+                .map_err(|error| failed(&format!("the disk format cannot be changed: {error}")))?;
+            tracing::info!("The log now has disk format 3, which releases before 0.5.0 cannot open.");
+            version = tablespace.current();
         }
         let refused = |slot: SlotId| {
             let damage = recovered.damaged_slots.iter().find(|damage| damage.slot == slot);
@@ -168,6 +173,15 @@ impl LogStore {
         };
         // A new log has nothing to load. The keyspace may be in use, and keeps its sequence numbers.
         if !opened.is_new {
+            let stored =
+                refused(SlotId::CATALOG).map_or_else(|| catalog::read(&version, &recovered.index, u64::MAX), Err);
+            stored.and_then(|stored| catalog::load(engine, stored)).map_err(|reason| failed(&unreadable(reason)))?;
+            let checkpointed = version.slot_log(SlotId::CATALOG).last_sequence;
+            engine.keyspace.lock(SlotId::CATALOG).set_sequence(recovered.last_sequence(SlotId::CATALOG, checkpointed));
+            if let Err(error) = migration::remove_old_files(&*storage) {
+                tracing::warn!("The files of an older disk format cannot be removed: {error}");
+            }
+            engine.persistence.begin_loading(bytes_to_load(&version, &recovered));
             slot_loader::load_slots(engine, &version, &recovered.index, &refused, options.loader_threads)
                 .map_err(|reason| failed(&reason))?;
         }
@@ -331,7 +345,7 @@ impl LogStore {
     /// recovery would report the records before these numbers as missing.
     pub fn raise_sequences(&self, sequences: &[u64]) -> io::Result<()> {
         let (mut batch, mut is_changed) = (self.tablespace.start_batch(), false);
-        for (slot, &last_sequence) in SlotId::all().zip(sequences) {
+        for (slot, &last_sequence) in SlotId::all_in_log().zip(sequences) {
             if batch.base_version().slot_log(slot).last_sequence < last_sequence {
                 let change = SlotLogChange { buffer_start: batch.buffer().len(), last_sequence, restorable_from_ms: 0 };
                 batch.append(slot, change).map_err(io::Error::other)?;
@@ -450,6 +464,10 @@ impl LogStore {
     }
 }
 
+fn unreadable(reason: String) -> String {
+    format!("{}: {reason}. `cairn restore` makes a data directory without them", catalog::UNREADABLE)
+}
+
 fn bytes_to_load(version: &TablespaceVersion, recovered: &RecoveredJournal) -> u64 {
     let slot_log_bytes: u64 = version.slot_logs().map(|(_, log)| log.bytes).sum();
     slot_log_bytes + recovered.bytes
@@ -473,4 +491,4 @@ fn report_recovery(recovered: &RecoveredJournal) {
 
 #[cfg(test)]
 #[path = "log_store_test.rs"]
-mod tests;
+pub(super) mod tests;

@@ -11,9 +11,15 @@ use crate::log::transaction::SlotChange;
 
 const FILE_UNITS: u32 = 160;
 
-/// Opens the log on the disk, and loads it into a new engine.
 fn open(disk: &SimulatedDisk) -> (Arc<Engine>, LogStore) {
-    let path = std::env::temp_dir().join(format!("cairn-log-store-{}", std::process::id()));
+    try_open(disk).unwrap()
+}
+
+/// Opens the log on the disk, and loads it into a new engine.
+pub fn try_open(disk: &SimulatedDisk) -> Result<(Arc<Engine>, LogStore), String> {
+    crate::commands::install();
+    let name = format!("cairn-log-store-{}-{:?}", std::process::id(), std::thread::current().id());
+    let path = std::env::temp_dir().join(name);
     std::fs::create_dir_all(&path).unwrap();
     let lock = Arc::new(DirectoryLock::lock_exclusive(&path).unwrap());
     std::fs::remove_dir_all(&path).unwrap();
@@ -39,9 +45,7 @@ fn open(disk: &SimulatedDisk) -> (Arc<Engine>, LogStore) {
             ..LogSizes::default()
         },
     };
-    catalog::load_if_new(&engine, &directory).unwrap();
-    let log = LogStore::open(&directory, &engine, &options).unwrap();
-    (engine, log)
+    LogStore::open(&directory, &engine, &options).map(|log| (engine, log))
 }
 
 /// A segment stays in the journal because one of its slots is damaged. Recovery has dropped a record of a second slot

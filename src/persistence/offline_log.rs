@@ -11,34 +11,36 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::catalog::migration::{self, Migration};
+use super::catalog::{self, UNREADABLE};
 use super::log_directory::{LogDirectory, UNFINISHED_FILE_NAME};
 use super::slot_history;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
-use crate::engine::catalog;
+use crate::engine::catalog::stored::StoredCatalog;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
 use crate::log::journal_recovery::{
     self, ExpectedJournal, JournalRecoveryError, RecoveredJournal, RecoveryMode, SlotDamage,
 };
 use crate::log::manifest::{self, ManifestError, SlotLog};
-use crate::log::record::Record;
+use crate::log::record::{self, Record};
 use crate::log::replication::StreamFile;
 use crate::log::segment;
 use crate::log::slot_index::{PieceLimits, SlotIndex};
-use crate::log::slot_log_reader::SlotFault;
+use crate::log::slot_log_reader::{SlotFault, raw_records};
 use crate::log::storage::Storage;
-use crate::log::tablespace::TablespaceVersion;
+use crate::log::tablespace::{Tablespace, TablespaceVersion};
 
 pub struct OfflineLog {
     pub version: TablespaceVersion,
     /// The recovered journal. If it cannot be read, the last changes of every slot may be missing.
     pub journal: Result<RecoveredJournal, JournalRecoveryError>,
-    /// The items of the catalog, or the reason why they cannot be read.
-    pub functions: Result<Vec<Vec<u8>>, String>,
+    /// For a directory of an older disk format, the records that its catalog would get. Otherwise empty.
+    migration: Result<Migration, String>,
     /// Used if the journal cannot be read.
     empty_index: SlotIndex,
-    disk: Disk,
+    disk: Arc<Disk>,
     _lock: DirectoryLock,
 }
 
@@ -126,7 +128,7 @@ pub fn check_replaceable(path: &Path) -> Result<(), String> {
 /// Adds the number of the slot at the start of `reason`, unless it is there.
 pub fn with_slot_prefix(slot: SlotId, reason: String) -> String {
     let name = format!("slot {}: ", slot.number());
-    if reason.starts_with(&name) { reason } else { name + &reason }
+    if slot == SlotId::CATALOG || reason.starts_with(&name) { reason } else { name + &reason }
 }
 
 /// Returns a configuration that can read every log: it has the maximum number of databases.
@@ -170,8 +172,11 @@ impl OfflineLog {
             &limits,
         );
         let empty_index = SlotIndex::build(&[], &mut || ());
-        let functions = catalog::transaction::read_recovered(&disk, &|slot| last_sequence(&version, &journal, slot));
-        Ok(OfflineLog { version, journal, functions, empty_index, disk, _lock: lock })
+        let migration = match migration::is_needed(&disk).map_err(failed)? {
+            true => Migration::read(&disk, &|slot| last_sequence(&version, &journal, slot)),
+            false => Ok(Migration::default()),
+        };
+        Ok(OfflineLog { version, journal, migration, empty_index, disk: Arc::new(disk), _lock: lock })
     }
 
     /// Returns the index of the journal records. It is empty if the journal cannot be read.
@@ -179,14 +184,27 @@ impl OfflineLog {
         self.journal.as_ref().map_or(&self.empty_index, |recovered| &recovered.index)
     }
 
-    pub fn storage(&self) -> &dyn Storage {
-        &self.disk
+    /// Returns the catalog as it was at this sequence number, or the reason why it cannot be read.
+    pub fn catalog(&self, sequence: u64) -> Result<StoredCatalog, String> {
+        let read = || {
+            self.migration.as_ref()?;
+            self.slot_damage(SlotId::CATALOG).map_or(Ok(()), Err)?;
+            let mut buffer = Vec::new();
+            catalog::replay_until(self.slot_history(SlotId::CATALOG, &mut buffer), sequence)
+        };
+        read().map_err(|reason: String| format!("{UNREADABLE}: {reason}"))
     }
 
-    /// Returns all slots that have records, even if these are damaged, in ascending order.
+    /// Returns the damaged files of a history of indexes in an older disk format.
+    pub fn damaged_history_names(&self) -> &[String] {
+        self.migration.as_ref().map_or(&[], |migration| &migration.damaged_names)
+    }
+
+    /// Returns all hash slots that have records, even if these are damaged, in ascending order.
     pub fn slots(&self) -> BTreeSet<SlotId> {
         let damaged = self.journal_damages().map(|damage| damage.slot);
-        self.version.slot_logs().map(|(slot, _)| slot).chain(self.index().slots()).chain(damaged).collect()
+        let slots = self.version.slot_logs().map(|(slot, _)| slot).chain(self.index().slots()).chain(damaged);
+        slots.filter(|slot| *slot != SlotId::CATALOG).collect()
     }
 
     fn journal_damages(&self) -> impl Iterator<Item = &SlotDamage> {
@@ -205,17 +223,25 @@ impl OfflineLog {
         slot: SlotId,
         buffer: &'a mut Vec<u8>,
     ) -> Result<impl Iterator<Item = Result<Record<'a>, SlotFault>> + use<'a>, SlotFault> {
-        slot_history::read_slot_history(&self.version, self.index(), slot, buffer)
+        let migrated = self.migration.iter().filter(move |_| slot == SlotId::CATALOG);
+        let migrated = migrated.flat_map(|migration| raw_records(&migration.records));
+        let stored = slot_history::read_slot_history(&self.version, self.index(), slot, buffer)?;
+        Ok(migrated.map(|raw| Ok(record::read_trusted(raw).0)).chain(stored))
     }
 
     /// Removes all data of these slots on the disk. Then a server serves them again, without keys. The log must be open
-    /// with [`RecoveryMode::Repair`], and its journal must be readable.
+    /// with [`RecoveryMode::Repair`], and its journal must be readable. A directory of an older disk format gets the
+    /// current one, without a catalog that cannot be read.
     pub fn drop_slots(&self, slots: impl Iterator<Item = SlotId>) -> Result<(), ManifestError> {
-        let Some(manifest) = manifest::read(&self.disk)? else { return Ok(()) };
-        catalog::transaction::recover(&self.disk, &|slot| last_sequence(&self.version, &self.journal, slot))?;
+        let disk = &*self.disk;
+        if migration::is_needed(disk)? {
+            let tablespace = Tablespace::open(self.disk.clone())?.tablespace;
+            self.migration.as_ref().unwrap_or(&Migration::default()).publish(&tablespace)?;
+        }
+        let Some(manifest) = manifest::read(disk)? else { return Ok(()) };
         // Without these slots, the data set has no position in the replication stream.
-        StreamFile::remove(&self.disk)?;
-        self.disk.sync_directory()?;
+        StreamFile::remove(disk)?;
+        disk.sync_directory()?;
         let mut logs: BTreeMap<SlotId, Arc<SlotLog>> = manifest.slots.into_iter().collect();
         for slot in slots {
             // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them
@@ -226,6 +252,6 @@ impl OfflineLog {
         }
         let logs = logs.iter().map(|(slot, log)| (*slot, &**log));
         let bytes = manifest::encode(manifest.number + 1, &manifest.journal, logs, &mut || ());
-        manifest::replace(&self.disk, &bytes, &mut || ()).map_err(|error| std::io::Error::from(error).into())
+        manifest::replace(disk, &bytes, &mut || ()).map_err(|error| std::io::Error::from(error).into())
     }
 }

@@ -6,19 +6,16 @@
 //! If the clock was set back, the cut can split a transaction. Such a transaction is left out, with all later records
 //! of its slots. This check only covers records in the journal, because slot logs do not store transaction boundaries.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
-
-use cairn_search::Definitions;
 
 use super::history_cut::HistoryCut;
 use super::log_directory::LogDirectory;
 use super::offline_log::OfflineLog;
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::{LOG_SLOT_COUNT, SlotId};
 use crate::base::timestamp;
-use crate::engine::catalog;
-use crate::engine::catalog::history::History;
+use crate::engine::catalog::effects::CatalogEffects;
+use crate::engine::catalog::stored::StoredCatalog;
 use crate::log::journal_recovery::RecoveredJournal;
 use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
@@ -30,20 +27,23 @@ use crate::log::tablespace::{Tablespace, TablespaceVersion};
 pub enum RestoredIndexes {
     #[default]
     Exact,
-    /// Their history has a gap, so they can differ from those of the restored time.
+    /// Their history from an older disk format has a gap, so they can differ from those of that time.
     AfterGap,
     /// CLUSTER RESET ran after the restored time. The old indexes could replace those of the new cluster.
     LeftOut,
 }
 
 /// Size of the restored data set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreStats {
+    /// Number of hash slots, and of their records.
     pub slots: u64,
     pub records: u64,
     /// Time of the last record, or 0 if there are none.
     pub last_ms: u64,
     pub indexes: RestoredIndexes,
+    /// The reason why the catalog is left out.
+    pub catalog_damage: Option<String>,
     /// True if the clock has jumped, so that earlier changes can be missing, or later changes can be included.
     pub is_uncertain: bool,
 }
@@ -81,33 +81,41 @@ pub fn restore(
 ) -> Result<RestoreStats, String> {
     let recovered = offline_log.journal.as_ref().map_err(ToString::to_string)?;
     check_restorable(&offline_log.version, moment_ms)?;
-    let (last_sequences, is_uncertain) = last_sequences(offline_log, recovered, moment_ms)?;
+    let (current, mut slots) = (offline_log.catalog(u64::MAX), Vec::from_iter(offline_log.slots()));
+    slots.extend(current.is_ok().then_some(SlotId::CATALOG));
+    let (last_sequences, is_uncertain) = last_sequences(offline_log, recovered, &slots, moment_ms)?;
+    let (indexes, corrections) = match &current {
+        Ok(current) => {
+            correct_catalog(offline_log.catalog(last_sequences[SlotId::CATALOG.index()])?, current, moment_ms)
+        }
+        Err(_) => Default::default(),
+    };
     let new = LogDirectory::at(into).create_first()?;
-    let storage = &new.locked.storage;
-    let indexes = write_catalog(offline_log, moment_ms, storage)
-        .map_err(|error| format!("the functions and indexes cannot be restored: {error}"))?;
-    let stats = write_slots(offline_log, &last_sequences, storage.clone(), step)
+    let stats = write_slots(offline_log, &slots, &last_sequences, &corrections, new.locked.storage.clone(), step)
         .map_err(|error| format!("{}: {error}", into.display()))?;
-    new.activate().map(|()| RestoreStats { indexes, is_uncertain, ..stats })
+    new.activate().map(|()| RestoreStats { indexes, catalog_damage: current.err(), is_uncertain, ..stats })
 }
 
-/// Writes the current functions, and the indexes and their history as they were at `moment_ms`.
-fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storage>) -> io::Result<RestoredIndexes> {
-    let (mut items, mut current) = (offline_log.functions.clone().unwrap_or_default(), Definitions::default());
-    items.retain(|item| !Definitions::is_stored_form(item) || current.load(item).is_none());
-    let history = History::read(offline_log.storage())?;
-    let mut earlier = history.undo_after(offline_log.storage(), moment_ms, &current);
-    let outcome = if earlier.was_reset {
-        let has_items = std::mem::take(&mut earlier.definitions).items().next().is_some();
+/// Returns the effects that remove the indexes which must not come back from the `earlier` catalog.
+fn correct_catalog(
+    earlier: StoredCatalog,
+    current: &StoredCatalog,
+    moment_ms: u64,
+) -> (RestoredIndexes, CatalogEffects) {
+    let (mut kept, mut effects) = (earlier.indexes.clone(), CatalogEffects::default());
+    kept.remove_temporary();
+    let outcome = if earlier.history.reset_count != current.history.reset_count {
+        let has_items = std::mem::take(&mut kept).items().next().is_some();
         if has_items { RestoredIndexes::LeftOut } else { RestoredIndexes::Exact }
+    } else if moment_ms < current.history.complete_from_ms {
+        RestoredIndexes::AfterGap
     } else {
-        earlier.renew_flushed(&current);
-        history.copy_until(offline_log.storage(), moment_ms, &**into)?;
-        let is_exact = history.covers(moment_ms, &current) && moment_ms >= earlier.readable_from_ms;
-        if is_exact { RestoredIndexes::Exact } else { RestoredIndexes::AfterGap }
+        RestoredIndexes::Exact
     };
-    catalog::file::write(items.iter().map(Vec::as_slice).chain(earlier.definitions.stored_forms()), into)?;
-    Ok(outcome)
+    effects.change_indexes(&earlier.indexes, &kept);
+    // A restore of the new directory must also know about the reset. Without records, it has no earlier indexes.
+    effects.change_history(earlier.history, current.history);
+    (outcome, effects)
 }
 
 /// Returns for each slot the sequence number of the last record that is restored. Also returns true if a jump of the
@@ -115,11 +123,14 @@ fn write_catalog(offline_log: &OfflineLog, moment_ms: u64, into: &Arc<dyn Storag
 fn last_sequences(
     offline_log: &OfflineLog,
     recovered: &RecoveredJournal,
+    slots: &[SlotId],
     moment_ms: u64,
 ) -> Result<(Vec<u64>, bool), String> {
-    let (mut ends, mut is_uncertain) = (vec![0; SLOT_COUNT], false);
+    let (mut ends, mut is_uncertain) = (vec![0; LOG_SLOT_COUNT], false);
+    // If the catalog is left out, the keys of its transactions stay.
+    ends[SlotId::CATALOG.index()] = u64::MAX;
     let mut buffer = Vec::new();
-    for slot in offline_log.slots() {
+    for &slot in slots {
         if let Some(damage) = offline_log.slot_damage(slot) {
             return Err(damage);
         }
@@ -174,7 +185,9 @@ fn drop_partial_transactions(
 
 fn write_slots(
     offline_log: &OfflineLog,
+    slots: &[SlotId],
     last_sequences: &[u64],
+    catalog_corrections: &CatalogEffects,
     storage: Arc<dyn Storage>,
     step: &mut dyn FnMut(SlotId),
 ) -> Result<RestoreStats, String> {
@@ -182,9 +195,9 @@ fn write_slots(
     let mut batch = tablespace.start_batch();
     let mut stats = RestoreStats::default();
     let mut buffer = Vec::new();
-    for slot in offline_log.slots() {
-        step(slot);
-        let end = last_sequences[slot.index()];
+    for &slot in slots {
+        let (end, has_keys, mut last_ms) = (last_sequences[slot.index()], slot != SlotId::CATALOG, 0);
+        has_keys.then(|| step(slot));
         if end == 0 {
             continue;
         }
@@ -195,10 +208,14 @@ fn write_slots(
                 break;
             }
             push_record(batch.buffer(), &record);
-            stats.records += 1;
-            stats.last_ms = stats.last_ms.max(record.header.time_ms);
+            stats.records += u64::from(has_keys);
+            last_ms = last_ms.max(record.header.time_ms);
         }
-        stats.slots += 1;
+        if !has_keys {
+            catalog_corrections.write_records(end, last_ms, batch.buffer());
+        }
+        stats.slots += u64::from(has_keys);
+        stats.last_ms = stats.last_ms.max(last_ms);
         let restorable_from_ms = offline_log.version.slot_log(slot).restorable_from_ms;
         batch
             .replace(slot, SlotLogChange { buffer_start: from, last_sequence: end, restorable_from_ms })

@@ -31,10 +31,10 @@ use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
+use super::offline_log;
 use super::pacer::{CpuShare, IdleCorePacer};
 use super::replication::discarded_writes;
 use super::write_activity::{ActivityWatch, WriteActivity};
-use super::{catalog, offline_log};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -110,15 +110,13 @@ struct ServiceState {
     waiting_base_ms: Option<u64>,
     /// True if a rewind waits for the running checkpoint.
     is_checkpoint_awaited: bool,
-    /// Size of the files of the history of indexes that the next checkpoint removes.
-    old_history_bytes: u64,
     activity: ActivityWatch,
 }
 
 impl ServiceState {
     /// Returns true if a checkpoint that compacts all slot logs would free space.
     fn can_free_space(&self, has_new_changes: bool) -> bool {
-        has_new_changes || !self.is_compacted || self.old_history_bytes > 0
+        has_new_changes || !self.is_compacted
     }
 }
 
@@ -230,7 +228,6 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
-        catalog::load_if_new(&self.engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));
@@ -447,9 +444,7 @@ impl PersistenceService {
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
-        let history_bytes = self.engine.catalog.old_history_bytes(keep_from_ms);
-        let (mut state, now_ms) = (self.state.lock(), clock::steady_ms());
-        state.old_history_bytes = history_bytes;
+        let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
         }
@@ -459,7 +454,7 @@ impl PersistenceService {
             return Some(true);
         }
         let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
-        let due_bytes = state.log_status.checkpoint_due_bytes + history_bytes;
+        let due_bytes = state.log_status.checkpoint_due_bytes;
         (due_bytes > start_bytes || log.journal.awaits_start() || is_base_due).then_some(false)
     }
 
@@ -569,9 +564,6 @@ impl PersistenceService {
 
     fn checkpoint(&self, log: &LogStore, compact_all: bool) -> Result<(), String> {
         let keep_from_ms = self.keep_from_ms(log);
-        if let Err(error) = self.engine.catalog.trim_history(keep_from_ms) {
-            tracing::warn!("The history of the indexes cannot be trimmed: {error}");
-        }
         let mut pacer = MonitoringPacer {
             service: self,
             log,

@@ -32,8 +32,6 @@ pub enum Doubt {
     IncompleteData,
     /// The log has changes that the stream lacks, or it has lost changes.
     OtherRecords,
-    /// The catalog was changed while the server was stopped.
-    OtherCatalog,
     /// The process ended during a change that the records do not show.
     InterruptedChange,
 }
@@ -51,7 +49,6 @@ impl fmt::Display for Doubt {
             Doubt::NotSynced => "the machine has stopped before the server",
             Doubt::IncompleteData => "some slots are refused",
             Doubt::OtherRecords => "the log and the stored stream have different changes",
-            Doubt::OtherCatalog => "the function libraries or the indexes are not those of the stored stream",
             Doubt::InterruptedChange => "the server has ended in the middle of a change",
         })
     }
@@ -63,8 +60,8 @@ pub struct LoadedLog<'a> {
     /// The last sequence number of each slot.
     pub sequences: &'a [u64],
     pub has_refused_slots: bool,
-    /// Digest of the catalog.
-    pub catalog_digest: u64,
+    /// Number of the records that the migration to disk format 3 has added.
+    pub migrated_sequence: u64,
     /// Names the run of the operating system. Empty if it is unknown.
     pub boot_id: &'a [u8],
 }
@@ -159,6 +156,7 @@ fn records_in_log(lane: &LaneState, log: LoadedLog<'_>) -> u64 {
 fn check_records(stored: &StoredStream, log: LoadedLog<'_>) -> Result<(), Doubt> {
     let (header, lanes) = (&stored.header, &stored.lanes);
     let records = log.sequences.iter().fold(0u64, |sum, sequence| sum.wrapping_add(*sequence));
+    let records = records.wrapping_sub(if header.is_before_migration { log.migrated_sequence } else { 0 });
     let counted = lanes.iter().fold(header.base_records, |sum, lane| sum.wrapping_add(records_in_log(lane, log)));
     let is_same_boot = !log.boot_id.is_empty() && log.boot_id == header.boot_id;
     let is_synced = header.synced_records == Some(records) && lanes.iter().all(|lane| lane.stream_write.is_none());
@@ -170,8 +168,6 @@ fn check_records(stored: &StoredStream, log: LoadedLog<'_>) -> Result<(), Doubt>
         Err(Doubt::OtherRecords)
     } else if lanes.iter().any(|lane| lane.is_in_doubt) {
         Err(Doubt::InterruptedChange)
-    } else if header.catalog_digest != 0 && header.catalog_digest != log.catalog_digest {
-        Err(Doubt::OtherCatalog)
     } else {
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! ```text
 //!                  B                 C
 //! this server:  ---+--discarded--|   :      the discarded commands name the diverged slots
-//! primary:      ---+--missed---------+--->  a copy of these slots has their content at C
+//! primary:      ---+--missed---------+--->  a copy has these slots and the catalog as they are at C
 //! ```
 //! The replica continues at the branch offset B, with a normal PSYNC. [`Rewind`] then has the order of the steps, and
 //! [`RewindState`] decides what follows a failure. If no slot has diverged, C is B and no copy is needed. Only this
@@ -17,6 +17,7 @@ use super::link_error::LinkError;
 use super::psync::Exactness;
 use super::slot_copy::{CopyError, CopyStart};
 use super::stream_parser::{InvalidStream, Reach};
+use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::log::replication::StreamMark;
 
@@ -28,8 +29,6 @@ const ATTEMPTS_MAX: u32 = 3;
 pub enum RewindError {
     /// The effect of a command is not limited to known slots.
     UnknownSlots,
-    /// A command changes the catalog. Only a full sync replaces its file and the keys atomically.
-    ChangedCatalog,
     /// The primary cannot send a copy of some slots.
     NoSlotCopies,
     /// Missed commands have moved data between diverged slots and other slots. The value has all slots that the copy
@@ -78,7 +77,6 @@ impl fmt::Display for RewindError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RewindError::UnknownSlots => out.write_str("the effect of a command is not limited to known slots"),
-            RewindError::ChangedCatalog => out.write_str("a command has changed the function libraries or the indexes"),
             RewindError::NoSlotCopies => out.write_str("the primary cannot send single slots"),
             RewindError::MoreSlots(slots) => write!(out, "later commands make it need {} slots", slots.len()),
             RewindError::WrongCopy => out.write_str("the primary has sent another copy than the requested one"),
@@ -147,7 +145,6 @@ impl RewindState {
             RewindError::MoreSlots(slots) => self.retry_with(slots),
             RewindError::Cancelled | RewindError::WrongCopy => self.on_link_failure(),
             RewindError::UnknownSlots
-            | RewindError::ChangedCatalog
             | RewindError::NoSlotCopies
             | RewindError::Stream(_)
             | RewindError::Copy(_)
@@ -200,7 +197,8 @@ impl DivergedSlots {
         match reach {
             Reach::Nothing | Reach::Multi | Reach::Exec => {}
             Reach::Keys { slots, .. } => slots.iter().for_each(|slot| _ = self.0.insert(*slot)),
-            Reach::Catalog => return Err(RewindError::ChangedCatalog),
+            // Each copy has the catalog. So any slot will do to ask for one.
+            Reach::Catalog => _ = self.0.insert(SlotId::of_key(b"")),
             Reach::Everything | Reach::Server | Reach::Unknown => return Err(RewindError::UnknownSlots),
         }
         Ok(())
@@ -212,8 +210,7 @@ impl DivergedSlots {
         let Reach::Keys { slots, is_per_key } = reach else {
             return match reach {
                 Reach::Everything => Ok(Replay::Run),
-                Reach::Nothing | Reach::Multi | Reach::Exec => Ok(Replay::Skip),
-                Reach::Catalog => Err(RewindError::ChangedCatalog),
+                Reach::Nothing | Reach::Multi | Reach::Exec | Reach::Catalog => Ok(Replay::Skip),
                 Reach::Server | Reach::Unknown | Reach::Keys { .. } => Err(RewindError::UnknownSlots),
             };
         };
@@ -443,7 +440,7 @@ mod tests {
 
     #[test]
     fn commands_with_unknown_slots_prevent_a_rewind() {
-        for reach in [Reach::Everything, Reach::Catalog, Reach::Server, Reach::Unknown] {
+        for reach in [Reach::Everything, Reach::Server, Reach::Unknown] {
             assert!(DivergedSlots::default().add_discarded(&reach).is_err());
             assert_eq!(DivergedSlots::default().add_missed(&reach).is_ok(), reach == Reach::Everything);
         }

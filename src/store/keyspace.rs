@@ -16,9 +16,10 @@ use super::occupied_slots::OccupiedSlots;
 use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard, SlotRef};
 use super::views::Views;
 use crate::base::hash::KeyHasher;
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::{LOG_SLOT_COUNT, SlotId};
 
 pub struct Keyspace {
+    /// The last one is [`SlotId::CATALOG`]. It has a lock and a sequence number, but never keys.
     slots: Box<[Slot]>,
     pub occupied: Box<OccupiedSlots>,
     /// The slots whose size has changed since eviction has last weighed them.
@@ -115,7 +116,7 @@ pub trait SlotObserver: Send + Sync {
 impl Keyspace {
     pub fn new(database_count: DbIndex, hasher: KeyHasher) -> Keyspace {
         Keyspace {
-            slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
+            slots: (0..LOG_SLOT_COUNT).map(|_| Slot::default()).collect(),
             occupied: Box::new(OccupiedSlots::new()),
             resized: Box::new(OccupiedSlots::new()),
             resized_with_expiries: Box::new(OccupiedSlots::new()),
@@ -244,9 +245,9 @@ impl Keyspace {
         }
     }
 
-    /// Returns the sequence numbers of all slots, in the order of the slots.
+    /// Returns the sequence numbers of all slots of the log, in the order of the slots.
     pub fn sequences(&self) -> Vec<u64> {
-        SlotId::all().map(|id| self.lock(id).sequence()).collect()
+        SlotId::all_in_log().map(|id| self.lock(id).sequence()).collect()
     }
 
     /// Selects what access clocks store. With `ignores_reads`, only writes change them (LRM).

@@ -1,6 +1,6 @@
 //! `cairn check`: reads all files of a log and reports damage.
 //!
-//! It checks the manifest, the functions, the headers of all files, and all records and checksums of the slot logs. It
+//! It checks the manifest, the headers of all files, and all records and checksums of the slot logs. It
 //! reads the journal as a server does when it starts. Then it replays the history of each slot.
 
 use std::path::{Path, PathBuf};
@@ -12,7 +12,6 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
-use crate::engine::catalog::history::History;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::journal_recovery::{RecoveredJournal, RecoveryMode};
 use crate::log::record::record_bytes;
@@ -40,7 +39,8 @@ pub struct CheckArguments {
     /// Truncate torn tails, as a server does when it starts, and change nothing else
     #[arg(long)]
     repair: bool,
-    /// Also remove all data of damaged slots. Then a server serves these slots again, without keys
+    /// Also remove all data of damaged slots. Then a server serves these slots again, without keys. If the functions
+    /// and indexes are damaged, remove all of them
     #[arg(long, requires = "repair")]
     drop_damaged: bool,
 }
@@ -141,18 +141,9 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
         Ok(journal) => check_journal(journal, repair, &mut report),
         Err(error) => report.add(ToolStatus::Damaged, format!("damage: the journal cannot be read: {error}")),
     }
-    if let Err(reason) = &offline_log.functions {
-        report.add(ToolStatus::Damaged, format!("damage: {reason}"));
-    }
-    match History::read(offline_log.storage()) {
-        // The data set is whole. Only a restore to an earlier time needs these files, and it reports the gap.
-        Ok(history) => {
-            history
-                .damaged_names
-                .iter()
-                .for_each(|name| report.add(ToolStatus::Intact, format!("gap: {name} is damaged or cannot be read")));
-        }
-        Err(error) => report.add(ToolStatus::Damaged, format!("damage: {error}")),
+    // The data set is whole. Only a restore to an earlier time needs these files, and it reports the gap.
+    for name in offline_log.damaged_history_names() {
+        report.add(ToolStatus::Intact, format!("gap: {name} is damaged or cannot be read"));
     }
     let slot_log_bytes: u64 = offline_log.version.slot_logs().map(|(_, log)| log.bytes).sum();
     progress.set_length(slot_log_bytes + offline_log.journal.as_ref().map_or(0, |journal| journal.bytes));
@@ -165,6 +156,7 @@ pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<Che
             damaged.push((slot, reason));
         }
     }
+    damaged.extend(offline_log.catalog(u64::MAX).err().map(|reason| (SlotId::CATALOG, reason)));
     report.damaged_slots = damaged.len() as u64;
     // Drop slots only if the journal is readable. With an unreadable journal, even intact slots can appear damaged.
     let is_dropping = mode == CheckMode::DropDamaged && offline_log.journal.is_ok() && !damaged.is_empty();

@@ -88,14 +88,15 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
         ));
     }
     let mut missing = Vec::new();
-    if let Err(reason) = &offline_log.functions {
+    let catalog = offline_log.catalog(u64::MAX);
+    if let Err(reason) = &catalog {
         if !arguments.partial {
             return Err(nothing_written(&one_line(reason), "leaves out the functions"));
         }
         missing.push(reason.clone());
     }
     let (mut libraries, mut unfit, lua) = (Vec::new(), Vec::new(), LuaEngine::new(false));
-    for code in offline_log.functions.iter().flatten() {
+    for code in catalog.iter().flat_map(|catalog| catalog.items()) {
         match arguments.peer {
             Some(Peer::Redis7 | Peer::Valkey | Peer::ValkeyJson) if let Some(item) = Item::decode(code) => {
                 unfit.push(format!("{} needs RediSearch", item.name()));
@@ -103,14 +104,14 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, ToolError> {
             Some(Peer::RedisStack) if let Some(item) = Item::decode(code).filter(Item::needs_redis_8) => {
                 unfit.push(format!("{} has a language or a kind of vectors that needs Redis 8", item.name()));
             }
-            _ if Definitions::is_stored_form(code) => libraries.push(code.as_slice()),
+            _ if Definitions::is_stored_form(code) => libraries.push(code),
             Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
             {
                 let name = parse_library_header(code)?.name;
                 unfit.push(format!("the library {name} uses the Lua name \"server\", which Redis lacks"));
             }
-            _ => libraries.push(code.as_slice()),
+            _ => libraries.push(code),
         }
     }
     let peer = arguments.peer.map_or(FeatureSet::REDIS_FORMAT, Peer::features);

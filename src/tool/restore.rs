@@ -107,10 +107,10 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
     if restored.is_uncertain {
         println!("The clock of the server has jumped. Earlier writes can be missing, and later ones can be included.");
     }
-    match &offline_log.functions {
-        Ok(_) if restored.is_uncertain || restored.indexes != RestoredIndexes::Exact => Ok(ToolStatus::Incomplete),
-        Ok(_) => Ok(ToolStatus::Intact),
-        Err(reason) => {
+    match &restored.catalog_damage {
+        None if restored.is_uncertain || restored.indexes != RestoredIndexes::Exact => Ok(ToolStatus::Incomplete),
+        None => Ok(ToolStatus::Intact),
+        Some(reason) => {
             println!("The functions are missing: {}", one_line(reason));
             Ok(ToolStatus::Incomplete)
         }

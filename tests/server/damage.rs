@@ -7,11 +7,12 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use crate::data_versions::copy as copy_log;
 use crate::restart::refused_start;
 use crate::support::{
     Client, DataDirectory, Dataset, Reply, Server, StoredString, assert_same, check, read_dataset, wait_until,
 };
-use crate::tool::cairn;
+use crate::tool::{Directory, cairn};
 
 /// With one worker, the journal has one lane, and the last record is in its only open segment.
 const ONE_WORKER: [&str; 2] = ["--io-threads", "1"];
@@ -409,28 +410,53 @@ fn the_server_does_not_start_if_data_of_a_normal_stop_is_missing() {
     assert_eq!(server.wait_exit(), Some(0));
 
     let segment = fullest_segment(&directory);
-    let functions = directory.path("cairn-log/functions");
     let half = written_end(&segment) / 2;
-    for (path, kept) in [(&segment, half), (&segment, 0), (&functions, 10)] {
+    for (path, kept) in [(&segment, half), (&segment, 0)] {
         let content = fs::read(path).unwrap();
         fs::write(path, &content[..kept as usize]).unwrap();
         let output = refused_start(&directory, &arguments);
         assert!(output.contains(path.file_name().unwrap().to_str().unwrap()), "{output}");
         fs::write(path, content).unwrap();
     }
-    for path in [&segment, &functions] {
-        let moved = directory.path("moved");
-        fs::rename(path, &moved).unwrap();
-        let output = refused_start(&directory, &arguments);
-        assert!(output.contains(path.file_name().unwrap().to_str().unwrap()), "{output}");
-        cairn(&["check", directory.path("").to_str().unwrap()]).expect(2, "is missing");
-        fs::rename(&moved, path).unwrap();
-    }
+    let moved = directory.path("moved");
+    fs::rename(&segment, &moved).unwrap();
+    let output = refused_start(&directory, &arguments);
+    assert!(output.contains(segment.file_name().unwrap().to_str().unwrap()), "{output}");
+    cairn(&["check", directory.path("").to_str().unwrap()]).expect(2, "is missing");
+    fs::rename(&moved, &segment).unwrap();
     cairn(&["check", directory.path("").to_str().unwrap()]).expect(0, "damaged slots: ok");
     let server = Server::start_on(&directory, &arguments);
     let mut client = server.client();
     assert_same("with all files", &complete, &read_dataset(&mut client, [0]));
     check(&mut client, "FCALL answer 0 => :42");
+}
+
+/// The catalog is damaged in a directory of the current disk format, and in two of format 2.
+#[test]
+fn the_server_does_not_start_without_its_functions_until_they_are_dropped() {
+    for kept_bytes in [None, Some(0), Some(10)] {
+        let directory = Directory::new();
+        let (data, log) = (directory.text("data"), directory.path("data/cairn-log"));
+        copy_log(if kept_bytes.is_some() { "data-v2/cairn-log" } else { "data-v3/cairn-log" }, &directory);
+        match kept_bytes {
+            None => {
+                let bytes = fs::read(log.join("slots-0000")).unwrap();
+                let places = memchr::memmem::find_iter(&bytes, b"register_function");
+                places.for_each(|at| flip(&log.join("slots-0000"), at as u64));
+            }
+            Some(0) => fs::remove_file(log.join("functions")).unwrap(),
+            Some(kept) => fs::write(log.join("functions"), &fs::read(log.join("functions")).unwrap()[..kept]).unwrap(),
+        }
+        let problem = "the functions and indexes cannot be read";
+        let output = refused_start(&DataDirectory::new(), &["--dir", &data]);
+        assert!(output.contains(problem), "{output}");
+        cairn(&["check", &data]).expect(2, problem);
+        cairn(&["restore", &data, "--to", "2999-01-01", "--into", &directory.text("copy")]).expect(1, problem);
+        cairn(&["check", &data, "--repair", "--drop-damaged"]).expect(0, "dropped: the functions and indexes");
+        for name in ["copy", "data"] {
+            check(&mut directory.serve(name, &[]).client(), "DBSIZE => :10\nFUNCTION LIST => []\nFT._LIST => []");
+        }
+    }
 }
 
 #[test]
@@ -504,8 +530,8 @@ fn the_server_does_not_start_with_unknown_files_or_versions() {
     };
     for path in [&manifest, &segment] {
         let content = fs::read(path).unwrap();
-        set_version(path, 3);
-        refused(path, &["version", "3"]);
+        set_version(path, 4);
+        refused(path, &["version", "4"]);
         fs::write(path, b"This is another file and not a part of the log. ".repeat(90)).unwrap();
         refused(path, &[]);
         fs::write(path, content).unwrap();

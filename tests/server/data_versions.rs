@@ -54,16 +54,29 @@ const VERSION_1: &str = r#"
 
 #[test]
 fn version_1_is_read() {
-    assert_read("data-v1", VERSION_1);
+    assert_read("data-v1", 9, VERSION_1);
 }
 
 /// From this version on, the directory also has functions.
 #[test]
 fn version_2_is_read() {
-    assert_read("data-v2", &format!("{VERSION_1}\nFCALL answer 0 => :42"));
+    assert_read("data-v2", 9, &format!("{VERSION_1}\nFCALL answer 0 => :42"));
 }
 
-/// The files were synced at a stop, so they count on any machine.
+/// From this version on, the log has the functions and indexes.
+#[test]
+fn version_3_is_read() {
+    let catalog = r#"
+        FCALL answer 0    => :42
+        FT._LIST          => [+products]
+        FT.SYNDUMP shop   => ["boy" ["young"] "child" ["young"] "kid" ["young"]]
+        FT.DICTDUMP names => ["ada" "eve"]
+        FT.SEARCH shop "@price:[0 9] kid" => [:0]
+    "#;
+    assert_read("data-v3", 7, &format!("{catalog}\n{VERSION_1}"));
+}
+
+/// The files were synced at a stop, so they count on any machine. The migration adds records for the function.
 #[test]
 fn version_1_of_the_stored_stream_is_read() {
     let directory = Directory::new();
@@ -75,21 +88,30 @@ fn version_1_of_the_stored_stream_is_read() {
     client.send_line("PSYNC 0f296db7221b011050c4769c0383c8272257b784 1");
     assert_eq!(client.read_raw(11), b"+CONTINUE\r\n");
     assert!(client.read_raw(70_063) == first_commands());
+    drop(server);
+    assert!(directory.serve("data", &[]).log().contains("The stored replication position is"));
 }
 
 /// The server was killed, so its last write is only in a queue. Such a position is valid only until the machine
 /// reboots, so the test reads the files without a server.
 #[test]
-fn version_2_of_the_stored_stream_is_read() {
+fn versions_2_and_3_of_the_stored_stream_are_read() {
+    // Only the records of version 2 lack those of the migration.
+    [("stream-v2", 5), ("stream-v3", 0)]
+        .into_iter()
+        .for_each(|(name, uncounted)| assert_stream_is_read(name, uncounted));
+}
+
+fn assert_stream_is_read(fixture: &str, uncounted_records: u64) {
     let directory = Directory::new();
-    copy("stream-v2", &directory);
+    copy(fixture, &directory);
     let disk = Disk::open(&directory.path("data/cairn-log")).unwrap();
     let stored = StoredStream::read(&disk).unwrap().unwrap();
     let mut sequences = vec![0; SLOT_COUNT];
-    sequences[0] = stored.header.base_records + 1;
-    let (catalog_digest, boot_id) = (stored.header.catalog_digest, &stored.header.boot_id);
+    sequences[0] = stored.header.base_records + 1 + uncounted_records;
+    let boot_id = &stored.header.boot_id;
     let stream =
-        resume(&stored, LoadedLog { sequences: &sequences, has_refused_slots: false, catalog_digest, boot_id })
+        resume(&stored, LoadedLog { sequences: &sequences, has_refused_slots: false, migrated_sequence: 5, boot_id })
             .unwrap();
     let queued = [encode_command(&["SELECT", "3"]), encode_command(&["SET", "queued", "1"])].concat();
     assert_eq!((stored.end.offset, stream.end(), stream.database), (70_063, 70_063 + queued.len() as u64, 3));
@@ -102,13 +124,13 @@ fn first_commands() -> Vec<u8> {
     [encode_command(&["SELECT", "0"]), encode_command(&["PUBLISH", "channel", &"x".repeat(70_000)])].concat()
 }
 
-fn assert_read(version: &str, conversation: &str) {
+fn assert_read(version: &str, slot_log_records: u64, conversation: &str) {
     cairn::commands::install();
     let directory = Directory::new();
     copy(&format!("{version}/cairn-log"), &directory);
     let report = check(&directory.path("data/cairn-log"), CheckMode::ReadOnly, &progress_bar("Checking", 0)).unwrap();
     assert_eq!(report.status(), ToolStatus::Intact, "{:?}", report.problems);
-    assert_eq!((report.slots, report.slot_log_records, report.journal_records), (13, 9, 10));
+    assert_eq!((report.slots, report.slot_log_records, report.journal_records), (13, slot_log_records, 10));
     let data = directory.text("data");
     let slots = cairn(&["log", &data, "--key", "four"]);
     slots.expect(0, "db0 1/2 \"SET\" \"four\" \"4\"\n");

@@ -680,23 +680,6 @@ fn an_undo_stays_within_maxmemory() {
 
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn a_transaction_is_undone_if_the_catalog_does_not_fit() {
-    let Some(disk) = small_disk("a_transaction_is_undone_if_the_catalog", IMAGE_BYTES) else { return };
-    let (messages, path) = (DataDirectory::new(), disk.path(""));
-    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
-    let mut client = server.client();
-    check(&mut client, "INCR count\nFT.CREATE index SCHEMA tag TAG\nHSET document tag a");
-    wait_until("the journal has its space", || path.join("cairn-log/spare-0000000000000000").exists());
-    disk.fill_up_to(0);
-    check(&mut client, "MULTI\nINCR count\nFT.DROPINDEX index\nINCR count");
-    let error = client.run("EXEC").error();
-    assert!(error.starts_with("EXECABORT") && error.contains("the file of functions and indexes"), "{error}");
-    check(&mut client, "GET count => \"1\"\nFT._LIST => [_]");
-    check(&mut client, "FT.DROPINDEX index DD => contains \"MISCONF\"\nEXISTS document => :1\nFT._LIST => [_]");
-}
-
-#[test]
-#[ignore = "slow: make slow-tests runs it"]
 fn a_replica_undoes_a_transaction_that_does_not_fit() {
     let Some(disk) = small_disk("a_replica_undoes_a_transaction", IMAGE_BYTES) else { return };
     let (messages, path) = (DataDirectory::new(), disk.path(""));
@@ -705,9 +688,9 @@ fn a_replica_undoes_a_transaction_that_does_not_fit() {
     let options = ["--dir", path.to_str().expect("UTF-8")];
     let mut replica = Server::start_on(&messages, &options);
     let follow = format!("REPLICAOF 127.0.0.1 {}", primary.port());
-    // The first transaction has no space for the catalog. The second one has no space for its copies.
+    // The transactions have no space for their copies. The first one has dropped the index by then.
     let copies: String = (0..IMAGE_BYTES >> 20).map(|number| format!("\nCOPY large copy:{number}")).collect();
-    for (change, free_bytes) in [("\nFT.DROPINDEX index DD", 0), (&copies, 8 << 20)] {
+    for (change, free_bytes) in [(format!("\nFT.DROPINDEX index DD{copies}"), 8 << 20), (copies, 8 << 20)] {
         check(&mut at_primary, "FLUSHALL\nFT.CREATE index SCHEMA tag TAG\nHSET document tag a\nSET count 1");
         check(&mut replica.client(), &follow);
         check(&mut at_primary, "SETRANGE large 1048576 x\nWAIT 1 0 => :1");

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn::base::key_slot::SlotId;
+use cairn::log::journal_recovery::RecoveryMode;
+use cairn::persistence::offline_log::OfflineLog;
 
 use crate::data_versions::copy as copy_log;
 use crate::replication::wait_for_link;
@@ -67,11 +69,15 @@ fn stored_synonyms_dictionaries_and_versions_are_read() {
         let mut server = Server::start_on(&directory, &[]);
         check(&mut server.client(), conversation);
         server.kill();
-        fs::copy(fixture("search-cluster-v1/functions"), directory.path("cairn-log/functions")).unwrap();
-        check(&mut Server::start_on(&directory, &[]).client(), conversation);
-        let stored = fs::read(directory.path("cairn-log/functions")).unwrap();
-        assert!(stored.windows(4).any(|bytes| bytes == b"gone"), "the version of the removed index is kept");
+        check(&mut Server::start_on(&directory, &[]).client(), "FT.SEARCH i child NOCONTENT => [:1 \"k\"]");
     }
+    let directory = Directory::new();
+    copy_log("search-v1/cairn-log", &directory);
+    fs::copy(fixture("search-cluster-v1/functions"), directory.path("data/cairn-log/functions")).unwrap();
+    check(&mut directory.serve("data", &[]).client(), &format!("HSET k t kid\n{conversation}"));
+    let log = OfflineLog::open(&directory.path("data/cairn-log"), RecoveryMode::Check).unwrap();
+    let stored = log.catalog(u64::MAX).unwrap().indexes.encode();
+    assert!(stored.windows(4).any(|bytes| bytes == b"gone"), "the version of the removed index is kept");
 }
 
 /// `tests/fixtures/make-search-options` has written the files.
@@ -105,7 +111,6 @@ fn a_kill_in_a_transaction_keeps_none_of_its_changes_of_indexes_and_functions() 
     let server = Server::start_on(&data, &[]);
     assert_has_sample(&server);
     check(&mut server.client(), "FCALL old 0 => :1\nFCALL new 0 => contains \"Function not found\"");
-    assert_eq!(data.log_files("functions"), [data.path("cairn-log/functions")]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A restore to an earlier time has the indexes and dictionaries of that time.
+//! A restore to an earlier time has the functions, indexes and dictionaries of that time.
 
 use std::fs;
 
@@ -93,23 +93,45 @@ fn a_stored_history_is_read_and_its_damage_is_reported() {
     }
 }
 
+/// `tests/fixtures/make-index-history` has written the files.
 #[test]
-fn a_checkpoint_trims_the_history_after_the_retention() {
+fn the_history_survives_the_migration() {
+    let (directory, moment) = (Directory::new(), fs::read_to_string(fixture("index-history-v1/moment")).unwrap());
+    copy_log("index-history-v1/cairn-log", &directory);
+    check(&mut directory.serve("data", &["--log-retention", "2000000000"]).client(), "FT.DROPINDEX other => +OK");
+    assert!(!directory.path("data/cairn-log/index-history-0000000000000001").exists());
+    assert_is_earlier(&restore_to(&directory, "data", moment.trim(), "earlier"));
+}
+
+#[test]
+fn a_checkpoint_removes_the_history_after_the_retention() {
     let directory = Directory::new();
     let server = directory.serve("data", &["--log-retention", "3600"]);
-    let (earlier, word, mut client) = (moment(), "x".repeat(600_000), server.client());
-    check(&mut client, &format!("FT.DICTADD d a\nFT.DICTADD d {word}\nFT.DICTDEL d {word}"));
-    let (later, first) = (moment(), directory.path("data/cairn-log/index-history-0000000000000001"));
-    check(&mut client, "FT.DICTADD d b\nBGREWRITEAOF");
-    wait_until("the checkpoint ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
-    assert!(first.exists());
-    // The old history alone causes a checkpoint.
-    check(&mut client, "CONFIG SET log-retention 0 log-checkpoint-bytes 1mb");
-    wait_until("the history is trimmed", || !first.exists());
+    let (word, mut client) = ("x".repeat(600_000), server.client());
+    let load = |number| {
+        format!("FUNCTION LOAD REPLACE \"#!lua name=l\\nredis.register_function('f', function() return {number} end)\"")
+    };
+    check(&mut client, &format!("FT.DICTADD d a\n{}", load(1)));
+    let (earlier, address) = (moment(), format!("127.0.0.1:{}", server.port()));
+    check(&mut client, &format!("FT.DICTADD d {word}\nFT.DICTDEL d {word}\nFT.DICTADD d b\n{}", load(2)));
+    let mut compact = |retention| {
+        check(&mut client, &format!("CONFIG SET log-retention {retention}\nBGREWRITEAOF"));
+        wait_until("the checkpoint ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    };
+    compact(3600);
+    cairn(&["backup", &directory.text("backup"), "--server", &address, "--at", &earlier]).expect(0, "");
+    compact(0);
     drop(server);
     cairn(&["restore", &directory.text("data"), "--to", &earlier, "--into", &directory.text("earlier")])
-        .expect(1, "has a gap");
-    check(&mut restore_to(&directory, "data", &later, "later").client(), "FT.DICTDUMP d => [\"a\"]");
+        .expect(2, "is too early");
+    let log = OfflineLog::open(&directory.path("data/cairn-log"), RecoveryMode::Check).unwrap();
+    assert!(log.version.slot_log(SlotId::CATALOG).bytes < 1000);
+    drop(log);
+    let server = directory.serve("data", &[]);
+    check(&mut server.client(), "FT.DICTDUMP d => [\"a\" \"b\"]\nFCALL f 0 => :2");
+    let address = format!("127.0.0.1:{}", server.port());
+    cairn(&["restore", &directory.text("backup"), "--server", &address, "--replace"]).expect(0, "");
+    check(&mut server.client(), "FT.DICTDUMP d => [\"a\"]\nFCALL f 0 => :1");
 }
 
 /// Stops the node, and replaces its log by the state of a moment.

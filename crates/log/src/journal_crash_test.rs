@@ -74,7 +74,7 @@ impl TestModel {
         for _ in 0..rng.below(300) {
             match journal.reserve(lane, 4096) {
                 Ok(()) => {}
-                Err(JournalError::Failed | JournalError::TooLarge | JournalError::Catalog) => return,
+                Err(JournalError::Failed | JournalError::TooLarge) => return,
                 Err(JournalError::Full | JournalError::OutOfFiles) => {
                     thread::sleep(Duration::from_millis(1));
                     continue;

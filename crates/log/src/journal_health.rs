@@ -60,8 +60,6 @@ pub enum JournalError {
     Failed,
     /// The change is too large for a record. The journal still accepts other changes.
     TooLarge,
-    /// The catalog, which has its own file beside the journal, cannot be written.
-    Catalog,
 }
 
 impl JournalError {
@@ -70,7 +68,7 @@ impl JournalError {
         match self {
             JournalError::Full => "No space left on device".into(),
             JournalError::OutOfFiles => "Too many open files".into(),
-            JournalError::Failed | JournalError::TooLarge | JournalError::Catalog => self.to_string(),
+            JournalError::Failed | JournalError::TooLarge => self.to_string(),
         }
     }
 }
@@ -82,7 +80,6 @@ impl fmt::Display for JournalError {
             JournalError::OutOfFiles => "too many files are open",
             JournalError::Failed => "the log has failed",
             JournalError::TooLarge => "the change is too large for the log",
-            JournalError::Catalog => "the file of functions and indexes cannot be written",
         })
     }
 }

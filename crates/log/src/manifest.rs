@@ -24,12 +24,10 @@ use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
 pub const FILE_NAME: &str = "manifest";
 pub const TEMPORARY_FILE_NAME: &str = "manifest.new";
 const MAGIC: &[u8; 8] = b"CAIRNMAN";
-/// Version of new manifests. Version 1 can still be read. It has no segment ends.
-const VERSION: u32 = 2;
+/// Version of new manifests, and of the disk format. Version 1 has no segment ends. Before version 3, the catalog has
+/// files of its own: the owner of such a directory must give its records to the first new manifest.
+const VERSION: u32 = 3;
 const OLDEST_VERSION: u32 = 1;
-/// First manifest version that requires a file of function libraries in the directory. The file exists even if there
-/// are no libraries.
-const FUNCTIONS_SINCE: u32 = 2;
 const VERSION_OFFSET: u64 = 8;
 const NUMBER_OFFSET: u64 = 16;
 const HEADER_BYTES: usize = 40;
@@ -154,14 +152,11 @@ pub fn read_number(storage: &dyn Storage) -> io::Result<u64> {
     Ok(u64::from_le_bytes(number))
 }
 
-/// Returns true if, according to the manifest, the directory has a file of function libraries.
-pub fn has_functions(storage: &dyn Storage) -> io::Result<bool> {
-    if !storage.file_names()?.iter().any(|name| name == FILE_NAME) {
-        return Ok(false);
-    }
+/// Returns the version of the current manifest, without checking the manifest.
+pub fn read_version(storage: &dyn Storage) -> io::Result<u32> {
     let mut version = [0; 4];
     storage.open(FILE_NAME)?.read_at(&mut version, VERSION_OFFSET)?;
-    Ok(u32::from_le_bytes(version) >= FUNCTIONS_SINCE)
+    Ok(u32::from_le_bytes(version))
 }
 
 /// Removes the `manifest.new` of an interrupted replacement.
@@ -465,8 +460,8 @@ mod tests {
         for len in 0..bytes.len() {
             assert!(decode(&bytes[..len]).is_err(), "{len}");
         }
-        let newer = ManifestError::UnknownVersion(3).to_string();
-        assert_eq!(newer, "the manifest has format version 3, but only versions up to 2 are supported");
+        let newer = ManifestError::UnknownVersion(4).to_string();
+        assert_eq!(newer, "the manifest has format version 4, but only versions up to 3 are supported");
     }
 
     #[test]

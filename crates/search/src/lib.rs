@@ -35,7 +35,7 @@ pub use aggregate::{
 pub use budget::{Held, Pressure, Reserve, WorkBudget};
 pub use definition::{
     Algorithm, Change, Definition, Definitions, Dictionary, Field, FieldKind, Item, ItemName, KeyType, NamedDefinition,
-    Promise, Rollback, Sorting, Synonyms, TagOptions, TextOptions, Undo, VectorOptions, Version,
+    Promise, SharedMap, Sorting, Synonyms, TagOptions, TextOptions, TextSet, VectorOptions, Version,
 };
 pub use error::{AggregateError, DefinitionError, ExpressionError, QueryError, RowError};
 pub use expression::{Expression, Scalar};

@@ -136,7 +136,7 @@ fn add_words(random: &mut Random, keeps_promises: bool) -> (usize, usize) {
             }
         } else if *step == reached.len() {
             let mut words = words_of(known);
-            words.insert(number.to_string().into());
+            words.insert(number.to_string().as_bytes());
             let item = Item::Dictionary(Dictionary { name: b"d".to_vec(), words });
             known.merge(&Definitions::of_changes(vec![(item.name(), Some(item))], *ballot));
         } else if let Some(&node) = reached.get(*step - reached.len() - 1)

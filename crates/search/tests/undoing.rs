@@ -1,49 +1,70 @@
-//! Random changes of definitions are reversed.
+//! Random changes of definitions are reversed by the undos of disk format 2.
 
 use std::sync::Arc;
 
-use cairn_search::{Change, Definition, Definitions, Dictionary, Item, ItemName, NamedDefinition, Rollback, Undo};
+use cairn_search::{Change, Definition, Definitions, Dictionary, Encoder, Item, ItemName, NamedDefinition};
 use support::{Random, arguments};
 
 #[allow(dead_code)]
 mod support;
 
-fn index(name: &str, line: &str, aliases: &[&str]) -> NamedDefinition {
-    let aliases = aliases.iter().map(|alias| Vec::from(*alias)).collect();
-    NamedDefinition { aliases, ..NamedDefinition::new(name.into(), Definition::parse(arguments(line)).unwrap().into()) }
-}
-
-fn put(index: NamedDefinition) -> Change {
-    (ItemName::Index(index.name.clone()), Some(Item::Index(index)))
-}
-
 fn random_change(random: &mut Random) -> Change {
     let mut word = || ["a", "b", "c"][random.below(3)];
-    let (name, words) = (word(), [word(), word(), word(), word()]);
-    match random.below(6) {
-        0 => (ItemName::Index(name.into()), None),
-        1 => (ItemName::Dictionary(name.into()), None),
-        2 => {
-            let item = Item::Dictionary(Dictionary { name: name.into(), words: words.map(Vec::from).into() });
-            (item.name(), Some(item))
-        }
+    let (name, words) = (word(), [word(), word(), word(), word()].map(Vec::from));
+    let item = match random.below(6) {
+        0 => return (ItemName::Index(name.into()), None),
+        1 => return (ItemName::Dictionary(name.into()), None),
+        2 => Item::Dictionary(Dictionary { name: name.into(), words: words.into_iter().collect() }),
         _ => {
-            let line = ["SCHEMA a TAG", "SCHEMA a TAG", "SCHEMA b TEXT", "TEMPORARY 9 SCHEMA a TAG"][random.below(4)];
-            let mut index = index(name, line, &words[..random.below(3)]);
+            let definition = Definition::parse(arguments(["SCHEMA a TAG", "SCHEMA b TEXT"][random.below(2)])).unwrap();
+            let mut index = NamedDefinition::new(name.into(), definition.into());
+            index.aliases.extend(words[..random.below(3)].iter().cloned());
             for pair in words.windows(2).take(random.below(4)) {
-                Arc::make_mut(&mut index.synonyms).add(pair[0].as_bytes(), pair[1].as_bytes());
+                Arc::make_mut(&mut index.synonyms).add(&pair[0], &pair[1]);
             }
-            put(index)
+            Item::Index(index)
+        }
+    };
+    (item.name(), Some(item))
+}
+
+/// Returns the kind and the texts of each part of an item.
+fn parts(item: &Item) -> Vec<(u64, Vec<Vec<u8>>)> {
+    match item {
+        Item::Dictionary(dictionary) => dictionary.words.iter().map(|word| (2, vec![word.clone()])).collect(),
+        Item::Index(index) => {
+            let aliases = index.aliases.iter().map(|alias| (0, vec![alias.clone()]));
+            let groups = index.synonyms.groups();
+            let pairs = groups.flat_map(|(group, words)| words.iter().map(|it| (1, vec![group.clone(), it.clone()])));
+            aliases.chain(pairs).chain([(3, index.definition.arguments.clone())]).collect()
         }
     }
 }
 
-/// Returns the stored form without the temporary indexes.
-fn expected_form(definitions: &Definitions) -> Vec<u8> {
-    let temporary = definitions.iter().filter(|index| index.definition.is_temporary());
-    let mut expected = definitions.clone();
-    expected.apply(temporary.map(|index| (ItemName::Index(index.name.clone()), None)));
-    expected.encode()
+fn encode_undo(name: &ItemName, old: &Definitions, new: &Definitions) -> Vec<u8> {
+    let (ItemName::Index(bytes) | ItemName::Dictionary(bytes)) = name;
+    let mut encoder = Encoder::default();
+    encoder.number(matches!(name, ItemName::Dictionary(_)).into());
+    encoder.bytes(bytes);
+    old.version(name).unwrap_or_default().encode(&mut encoder);
+    match (old.item(name), new.item(name)) {
+        (None, _) => encoder.number(0),
+        (Some(old), None) => {
+            encoder.number(1);
+            encoder.bytes(&old.encode());
+        }
+        (Some(old), Some(new)) => {
+            encoder.number(2);
+            for (own, others) in [(parts(new), parts(old)), (parts(old), parts(new))] {
+                encoder.list(own.iter().filter(|part| !others.contains(part)), |encoder, (kind, texts)| {
+                    encoder.number(*kind);
+                    (*kind == 3).then(|| encoder.number(texts.len() as u64));
+                    texts.iter().for_each(|text| encoder.bytes(text));
+                });
+            }
+        }
+    }
+    encoder.finish()
 }
 
 #[test]
@@ -57,26 +78,24 @@ fn each_earlier_state_comes_back_with_its_versions() {
             } else {
                 next.apply(changes);
             }
-            let stored: Vec<Vec<u8>> = Undo::between(&current, &next).iter().map(Undo::encode).collect();
-            steps.push((expected_form(&current), stored));
+            let undos = Vec::from_iter(next.changed_names(&current).map(|name| encode_undo(name, &current, &next)));
+            steps.push((current.encode(), undos));
             // After a crash, the history can have a change that did not happen.
             if random.below(5) > 0 {
                 current = next;
             }
         }
-        for (first, (expected, stored)) in steps.iter().enumerate() {
-            let (mut rollback, later) = (Rollback::new(&current), steps[first..].iter().rev());
-            later.flat_map(|(_, stored)| stored).for_each(|bytes| rollback.apply(Undo::decode(bytes).unwrap()));
-            assert_eq!(&rollback.finish().encode(), expected);
-
-            let mut rollback = Rollback::new(&current);
-            for mut damaged in stored.iter().cloned() {
+        for (expected, undos) in steps.into_iter().rev() {
+            let mut with_damage = current.clone();
+            undos.iter().for_each(|undo| assert!(current.undo(undo).is_some()));
+            assert_eq!(current.encode(), expected);
+            for mut damaged in undos {
                 let at = random.below(damaged.len());
-                assert!(Undo::decode(&damaged[..at]).is_none());
+                assert!(with_damage.undo(&damaged[..at]).is_none());
                 damaged[at] ^= 1 << random.below(8);
-                Undo::decode(&damaged).into_iter().for_each(|undo| rollback.apply(undo));
+                with_damage.undo(&damaged);
             }
-            assert!(Definitions::decode(&rollback.finish().encode()).is_some());
+            assert!(Definitions::decode(&with_damage.encode()).is_some());
         }
     }
 }

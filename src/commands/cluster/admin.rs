@@ -9,9 +9,8 @@ use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
-use crate::commands::catalog::change_indexes;
+use crate::commands::catalog::change_catalog;
 use crate::commands::generic::discard_data_set;
-use crate::engine::catalog::Catalog;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::cluster::slot_change::SlotChangeWait;
@@ -68,15 +67,16 @@ fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
     // The replication stream does not get the removal, so the old position must not count any more.
     cx.engine().require_full_sync();
     discard_data_set(cx)?;
-    let removed = cx.engine().catalog.update(|set| {
-        *set = Catalog::default();
+    let removed = change_catalog(cx, |catalog| {
+        catalog.clear_libraries();
+        catalog.indexes = Definitions::default();
         Ok(())
     });
     // The caller saves `nodes.conf` next. After a crash, a primary with the old keys would claim their slots.
     let stored = effects::propagate_durably(cx);
     // The keys are gone, so the replication must end, even after an error.
     cx.engine().become_primary();
-    removed.map_err(|error| ReplyError::Bytes(error.to_string().into_bytes())).and(stored)
+    removed.and(stored)
 }
 
 /// CLUSTER REPLICATE (node-id | NO ONE)
@@ -128,15 +128,31 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         become_empty_primary(cx)?;
     } else if has_keys(cx) {
         return Err(ReplyError::new("ERR CLUSTER RESET can't be called with master nodes containing keys"));
-    } else if !cx.engine().catalog.current().indexes.is_empty() {
-        // Otherwise this node would change the indexes of its next cluster.
-        change_indexes(cx, |indexes| *indexes = Definitions::default())?;
     }
-    cx.engine().catalog.note_reset();
+    leave_indexes(cx)?;
     administer(cx, |state| {
         state.reset(is_hard);
         Ok(())
     })
+}
+
+/// Forgets the indexes, and counts the reset. So neither this node nor a restore of its directory changes the indexes of
+/// its next cluster.
+fn leave_indexes(cx: &mut Cx<'_>) -> CommandResult {
+    let has_indexes = !cx.engine().catalog.current().indexes.is_empty();
+    if !has_indexes && cx.keyspace.slots.slot(SlotId::CATALOG).sequence() == 0 {
+        return Ok(());
+    }
+    let changed = change_catalog(cx, |catalog| {
+        catalog.indexes = Definitions::default();
+        catalog.history.reset_count += 1;
+        Ok(())
+    });
+    match changed.and_then(|()| effects::propagate_durably(cx)) {
+        Err(error) if !has_indexes => tracing::warn!("The log lacks this CLUSTER RESET: {}", error.text()),
+        stored => stored?,
+    }
+    Ok(())
 }
 
 /// CLUSTER SAVECONFIG

@@ -4,7 +4,7 @@ use super::script_command::is_flush_mode;
 use crate::base::glob;
 use crate::commands::catalog::change_catalog;
 use crate::commands::server::command::write_help;
-use crate::engine::catalog::{Catalog, CatalogError, CatalogStore};
+use crate::engine::catalog::Catalog;
 use crate::engine::script::flags;
 use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
@@ -20,17 +20,16 @@ fn to_reply_error(error: String) -> ReplyError {
     ReplyError::Bytes(error.into_bytes())
 }
 
-/// Calls `work` to change the libraries, and counts one change of the data set. Sends the command `args` to the
-/// replicas. The command is not logged, because each log record belongs to a slot and libraries have none.
-fn change_libraries<R>(
+/// Changes the libraries, and sends the command `args` to the replicas.
+fn change_libraries(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
-    work: impl FnOnce(&CatalogStore) -> Result<R, CatalogError>,
-) -> Result<R, ReplyError> {
-    let result = change_catalog(cx, work)?;
+    change: impl FnOnce(&mut Catalog) -> Result<(), String>,
+) -> CommandResult {
+    change_catalog(cx, change)?;
     script_engine(cx)?.after_removal(CodeKind::Library);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
-    Ok(result)
+    Ok(())
 }
 
 /// Returns the time limit for loading a library, in milliseconds. Returns 0, which means no limit, for libraries from
@@ -60,18 +59,16 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(to_reply_error(format!("ERR Library '{}' already exists", header.name)));
     }
     let library = load_library(cx, code)?;
-    change_libraries(cx, args, |libraries| libraries.insert(library, replaces))?;
+    change_libraries(cx, args, |catalog| catalog.insert(library))?;
     cx.reply.bulk_text(&header.name);
     Ok(())
 }
 
 /// FUNCTION DELETE library
 pub fn delete(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    change_libraries(cx, args, |libraries| {
-        libraries.update(|set| match std::str::from_utf8(args[2]) {
-            Ok(name) if set.remove(name) => Ok(()),
-            _ => Err("ERR Library not found".into()),
-        })
+    change_libraries(cx, args, |catalog| match std::str::from_utf8(args[2]) {
+        Ok(name) if catalog.remove(name) => Ok(()),
+        _ => Err("ERR Library not found".into()),
     })?;
     cx.reply.ok();
     Ok(())
@@ -85,11 +82,9 @@ pub fn flush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.get(2).is_some_and(|word| !is_flush_mode(word)) {
         return Err(ReplyError::new("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
-    change_libraries(cx, args, |libraries| {
-        libraries.update(|set| {
-            set.clear_libraries();
-            Ok(())
-        })
+    change_libraries(cx, args, |catalog| {
+        catalog.clear_libraries();
+        Ok(())
     })?;
     cx.reply.ok();
     Ok(())
@@ -219,8 +214,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         restored.insert(library).map_err(to_reply_error)?;
     }
-    let merge = |current: &mut Catalog| {
-        let mut set = current.clone();
+    let merge = |set: &mut Catalog| {
         if policy == RestorePolicy::Flush {
             set.clear_libraries();
         }
@@ -233,11 +227,9 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         restored.libraries().for_each(|library| {
             set.remove(&library.code.name);
         });
-        restored.libraries().try_for_each(|library| set.insert(library.clone()))?;
-        *current = set;
-        Ok(())
+        restored.libraries().try_for_each(|library| set.insert(library.clone()))
     };
-    change_libraries(cx, args, |libraries| libraries.update(merge))?;
+    change_libraries(cx, args, merge)?;
     cx.reply.ok();
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! Handlers that change the definitions of indexes. Each makes a [`Plan`] from the present definitions, and `run` carries
 //! it out. Without a cluster, replicas get commands that Redis Stack and Redis 8 both accept.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cairn_search::{Change, Definition, DefinitionError, Definitions, Dictionary, Item, ItemName, NamedDefinition};
+use cairn_search::{
+    Change, Definition, DefinitionError, Definitions, Dictionary, Item, ItemName, NamedDefinition, TextSet,
+};
 
 use super::call::NEEDS_OTHER_SHARDS;
 use super::cluster::change_on_all_shards;
@@ -16,15 +17,15 @@ use super::purge::{
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::{clock, random};
-use crate::commands::catalog::{change_indexes, include_catalog, merge_indexes};
+use crate::commands::catalog::{change_indexes, merge_indexes};
 use crate::execution::acl_check::AllowedKeys;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::types::features::Feature;
 
-/// Each change of a definition saves all definitions.
+/// Each new or dropped index makes the server sort the prefixes of all indexes again.
 const INDEXES_MAX: usize = 10_000;
-/// Limit for the words of a dictionary, and for the synonyms of an index. Each change saves all of them.
+/// Limit for the words of a dictionary, and for the synonyms of an index.
 const WORDS_MAX: usize = 1_000_000;
 /// Each word of a group has a copy of its name.
 const GROUP_BYTES_MAX: usize = 256;
@@ -137,7 +138,7 @@ fn run(
         }
         let purged = if let Some(name) = &plan.purged {
             let removal = if plan.is_expiry { Keys::Expire } else { Keys::Remove };
-            prepare_removal(cx, args, (name, removal), u64::MAX).inspect(|_| include_catalog(cx))?
+            prepare_removal(cx, args, (name, removal), u64::MAX)?
         } else {
             let dropped = plan.changes.iter().filter(|(_, item)| item.is_none() || layout.is_some());
             protect_kept_keys(cx, dropped.map(|(name, _)| name), &[]);
@@ -272,14 +273,12 @@ pub fn synonyms_update(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// FT.DICTADD dictionary word [word ...]
 pub fn dictionary_add(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run(cx, args, IfDone::Succeed, |_, all, args| {
-        change_words(all, "FT.DICTADD", args, |words, it| words.insert(it.into()))
-    })
+    run(cx, args, IfDone::Succeed, |_, all, args| change_words(all, "FT.DICTADD", args, TextSet::insert))
 }
 
 /// FT.DICTDEL dictionary word [word ...]
 pub fn dictionary_del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    run(cx, args, IfDone::Succeed, |_, all, args| change_words(all, "FT.DICTDEL", args, |words, it| words.remove(it)))
+    run(cx, args, IfDone::Succeed, |_, all, args| change_words(all, "FT.DICTDEL", args, TextSet::remove))
 }
 
 fn check_word_count(count: usize) -> CommandResult {
@@ -288,12 +287,7 @@ fn check_word_count(count: usize) -> CommandResult {
 }
 
 /// Returns a plan whose reply is the number of added or removed words. A dictionary without words is removed.
-fn change_words(
-    all: &Definitions,
-    command: &str,
-    args: &[&[u8]],
-    change: fn(&mut BTreeSet<Vec<u8>>, &[u8]) -> bool,
-) -> Outcome {
+fn change_words(all: &Definitions, command: &str, args: &[&[u8]], change: fn(&mut TextSet, &[u8]) -> bool) -> Outcome {
     let (name, mut words) =
         (args[1].to_vec(), all.dictionary(args[1]).map(|old| old.words.clone()).unwrap_or_default());
     let count @ 1.. = args[2..].iter().filter(|word| change(&mut words, word)).count() else {
@@ -391,7 +385,7 @@ impl Planner {
         let (synonyms, skips_scan) =
             (Arc::make_mut(&mut index.synonyms), args[3].eq_ignore_ascii_case(b"SKIPINITIALSCAN"));
         args[3 + usize::from(skips_scan)..].iter().for_each(|word| synonyms.add(args[2], word));
-        check_word_count(synonyms.groups().map(|(_, words)| words.len()).sum())?;
+        check_word_count(synonyms.pair_count())?;
         Plan::store([index], "FT.SYNUPDATE", &args[1..])
     }
 

@@ -55,7 +55,7 @@ pub fn dictionary_dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let count = words.map_or(0, |words| words.len());
         runner.leave_worker_if(count > WORKER_WORDS_MAX)?;
         reply.set(count);
-        words.into_iter().flatten().for_each(|word| reply.bulk(word));
+        words.into_iter().flat_map(|words| words.iter()).for_each(|word| reply.bulk(word));
         Ok(())
     })
 }

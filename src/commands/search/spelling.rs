@@ -115,7 +115,7 @@ impl<'a> SpellCheck<'a> {
         let mut wrong: Vec<_> =
             self.words.iter().zip(found.similar).filter(|(word, similar)| !similar.contains_key(&word.text)).collect();
         let (mut unknown, mut buffer) = (BTreeSet::from_iter(wrong.iter().map(|(word, _)| &word.text[..])), Vec::new());
-        for correct in excluded.iter().flat_map(|dictionary| &dictionary.words) {
+        for correct in excluded.iter().flat_map(|dictionary| dictionary.words.iter()) {
             if unknown.is_empty() {
                 break;
             }
@@ -130,7 +130,7 @@ impl<'a> SpellCheck<'a> {
             reply.array(wrong.len());
         }
         for (word, mut similar) in wrong {
-            let more = included.iter().flat_map(|dictionary| &dictionary.words);
+            let more = included.iter().flat_map(|dictionary| dictionary.words.iter());
             let is_near = word.nearness_test(self.distance);
             more.filter(|other| is_near(fold(other, &mut buffer)))
                 .for_each(|other| _ = similar.entry(other.clone()).or_default());

@@ -82,14 +82,16 @@ fn a_user_finds_and_removes_only_allowed_keys() {
 }
 
 #[test]
-fn only_the_removal_of_keys_reaches_the_log() {
+fn the_log_gets_the_changed_fields_and_a_drop_together_with_its_keys() {
     let mut server = server_with_index();
     run(&mut server, "DEL d:2");
     server.captured_effects();
     for line in ["FT.ALIASADD a i", "FT.ALTER a SCHEMA ADD g TAG", "FT.DROPINDEX a DD"] {
         assert_eq!(run(&mut server, line), "+OK");
     }
-    assert_eq!(server.effects(), ["DEL d:1"]);
+    let effects = server.effects();
+    assert!(effects[0] == "HSET index:i alias:a " && effects[1].starts_with("HSET index:i arguments: "), "{effects:?}");
+    assert_eq!(effects[2..], ["begin", "DEL index:i", "DEL d:1", "end"]);
     assert_eq!(run(&mut server, "FT._LIST"), "*0");
 }
 

@@ -426,7 +426,7 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("log_disk_free_bytes", log.free_bytes);
         text.aliased_field(["log_checkpoints", "log_settle_passes"], log.checkpoint_count);
         text.field("log_restorable_from_ms", log.restorable_from_ms);
-        text.field("log_index_history_from_ms", engine.catalog.history_from_ms());
+        text.field("log_index_history_from_ms", engine.catalog.current().history.complete_from_ms);
         if let Some(times) = Some(engine.persistence.clock_jumps.text()).filter(|times| !times.is_empty()) {
             text.field("log_uncertain_times_ms", times);
         }

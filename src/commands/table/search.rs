@@ -239,10 +239,10 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Removes the key of a document.", "O(1)")
         .deprecated("2.0.0", "`DEL`"),
     only_search("ft.dictadd", -3, ADDS, search::dictionary_add)
-        .doc("1.4.0", "Adds words to a dictionary.", "O(N), N: all words")
+        .doc("1.4.0", "Adds words to a dictionary.", "O(N), N: given words")
         .args(WORDS),
     only_search("ft.dictdel", -3, CHANGES, search::dictionary_del)
-        .doc("1.4.0", "Removes words from a dictionary.", "O(N), N: all words")
+        .doc("1.4.0", "Removes words from a dictionary.", "O(N), N: given words")
         .args(WORDS),
     only_search("ft.dictdump", 2, READONLY, search::dictionary_dump)
         .doc("1.4.0", "Returns the words of a dictionary.", "O(N), N: words")
@@ -354,7 +354,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.2.0", "Returns each synonym with its groups.", "O(N), N: words")
         .args(&[INDEX]),
     only_search("ft.synupdate", -4, ADDS, search::synonyms_update)
-        .doc("1.2.0", "Adds words to a group of synonyms.", "O(N), N: all synonyms")
+        .doc("1.2.0", "Adds words to a group of synonyms.", "O(N), N: given words")
         .args(&[INDEX, string("group"), word("skip", "SKIPINITIALSCAN").optional(), string("word").multiple()]),
     in_categories(RISKY, row("ft.tagvals", 3, READONLY | SCANS_SLOTS, search::tag_values))
         .waits_for_index_if(search::tag_values_waits)

@@ -195,6 +195,8 @@ pub struct Session {
     pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
     pub unacknowledged: Unacknowledged,
+    /// True if the next replies must wait until the log is on the disk, with any `appendfsync`.
+    pub awaits_disk: bool,
     /// True if the next write was already delayed once, because checkpoints are slower than the writes.
     pub throttled: bool,
     /// The latest wait for disk space.
@@ -296,6 +298,7 @@ impl Session {
             lacks_database: false,
             blocked_on: None,
             unacknowledged: Unacknowledged::default(),
+            awaits_disk: false,
             throttled: false,
             space_wait: Cell::new(None),
             slot_reservation: None,

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 use smallvec::{SmallVec, smallvec};
 
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::{LOG_SLOT_COUNT, SLOT_COUNT, SlotId};
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::script::{SerialGuard, SerialLock};
 use crate::store::entry_table::EntryPosition;
@@ -28,7 +28,7 @@ enum SlotGuards<'a> {
     One(SlotId, SlotGuard<'a>),
     /// The slots in ascending order. They were also locked in this order.
     Several(Vec<(SlotId, SlotGuard<'a>)>),
-    /// All slots. The global lock is held exclusively, and each slot is locked when it is first used.
+    /// All slots, also that of the catalog. The global lock is held exclusively, and each slot is locked when it is first used.
     All(Box<[Option<SlotGuard<'a>>]>),
 }
 
@@ -142,7 +142,7 @@ impl<'a> LockedSlots<'a> {
     /// Gives access to all slots. The caller must hold the global lock exclusively.
     pub fn lock_all(&mut self) {
         self.has_observers = self.keyspace.has_observers();
-        self.guards = SlotGuards::All((0..SLOT_COUNT).map(|_| None).collect());
+        self.guards = SlotGuards::All((0..LOG_SLOT_COUNT).map(|_| None).collect());
     }
 
     /// If the command has locked all slots one by one, sets the same state as [`LockedSlots::lock_all`].
@@ -150,7 +150,7 @@ impl<'a> LockedSlots<'a> {
         if let SlotGuards::Several(guards) = &mut self.guards
             && guards.len() == SLOT_COUNT
         {
-            let guards = std::mem::take(guards).into_iter().map(|(_, guard)| Some(guard)).collect();
+            let guards = std::mem::take(guards).into_iter().map(|(_, guard)| Some(guard)).chain([None]).collect();
             self.guards = SlotGuards::All(guards);
         }
     }
@@ -214,7 +214,7 @@ impl<'a> LockedSlots<'a> {
         matches!(self.guards, SlotGuards::All(_))
     }
 
-    /// Returns the locked slots. After [`LockedSlots::lock_all`], returns only the slots that were used.
+    /// Returns the locked slots. After [`LockedSlots::lock_all`], returns only the hash slots that were used.
     pub fn touched_slots(&self) -> SmallVec<[SlotId; 16]> {
         match &self.guards {
             SlotGuards::Nothing => SmallVec::new(),

@@ -2,7 +2,7 @@
 //!
 //! Most commands have one effect, which is propagated at once. Two kinds of effects are collected first: the effects of
 //! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
-//! Changes of the catalog can belong to the collected effects, too.
+//! The effects of the catalog are always collected.
 //!
 //! If the data leaves no room for the effects of a large transaction, they wait in temporary files.
 
@@ -12,6 +12,7 @@ use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::catalog::CatalogStore;
+use crate::engine::catalog::effects::CatalogEffects;
 use crate::engine::propagation::effect::EffectCommand;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::replication::replication_stream::ReplicationCommands;
@@ -40,10 +41,8 @@ struct CollectedEffects {
     /// The same changes, as commands for the replication stream. One of these commands can replace the effects of
     /// several slots.
     for_replicas: ReplicationCommands,
-    /// True if changes of the catalog are stored together with these effects.
+    /// True if the catalog has changes that can still be undone.
     includes_catalog: bool,
-    /// Whether the replication position was in doubt before the transaction first changed the catalog.
-    was_in_doubt: Option<bool>,
 }
 
 impl<'a> PendingEffects<'a> {
@@ -103,23 +102,9 @@ impl<'a> PendingEffects<'a> {
         collected.for_replicas.store_full_piece(store);
     }
 
-    /// See [`Propagator::set_position_in_doubt`]. If the effects include the catalog,
-    /// [`PendingEffects::discard`] restores the value from before the transaction.
-    pub fn set_position_in_doubt(&mut self, is_in_doubt: bool) -> bool {
-        let was_in_doubt = self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt));
-        if let Some(collected) = self.collected.as_mut().filter(|collected| collected.includes_catalog) {
-            collected.was_in_doubt.get_or_insert(was_in_doubt);
-        }
-        was_in_doubt
-    }
-
-    /// Makes the next changes of the catalog a part of the pending effects, so that a crash cannot separate them. The
-    /// command must hold all slots.
-    pub fn include_catalog(&mut self, catalog: &CatalogStore) {
-        if self.are_logged() {
-            catalog.begin();
-            self.collected.get_or_insert_default().includes_catalog = true;
-        }
+    /// See [`Propagator::set_position_in_doubt`].
+    pub fn set_position_in_doubt(&self) {
+        self.propagator.inspect(|propagator| propagator.set_position_in_doubt());
     }
 
     pub fn includes_catalog(&self) -> bool {
@@ -140,9 +125,7 @@ impl<'a> PendingEffects<'a> {
     /// Drops the pending effects. The caller has restored the catalog, and must restore the slots.
     pub fn discard(&mut self) {
         self.reserved_bytes = 0;
-        if let Some(was_in_doubt) = self.collected.take().and_then(|collected| collected.was_in_doubt) {
-            self.set_position_in_doubt(was_in_doubt);
-        }
+        self.collected = None;
     }
 
     // ---- log space ----------------------------------------------------------------------------------------------
@@ -260,6 +243,19 @@ impl CommandKeyspace<'_> {
         }
     }
 
+    /// Reserves log space for a change of the catalog, and records its effects for the log. The command must hold all
+    /// slots, and must change the catalog only after this call has succeeded.
+    pub fn add_catalog_effects(&mut self, store: &CatalogStore, effects: &CatalogEffects) -> Result<(), JournalError> {
+        self.pending_effects.reserve_log_space(effects.log_bytes())?;
+        store.begin();
+        self.pending_effects.collected.get_or_insert_default().includes_catalog = true;
+        for effect in effects.iter() {
+            let change = self.number_change(SlotId::CATALOG, 0, &[]);
+            self.pending_effects.collect(|collected| collected.for_log.push_encoded(&change, effect));
+        }
+        Ok(())
+    }
+
     /// Returns the record of a change with the next sequence number of its slot.
     #[inline(always)]
     fn number_change<'c>(&mut self, slot: SlotId, database: DbIndex, arguments: &'c [&'c [u8]]) -> SlotChange<'c> {
@@ -292,24 +288,20 @@ impl CommandKeyspace<'_> {
         else {
             return Ok(());
         };
-        let CollectedEffects { for_log: effects, for_replicas: commands, includes_catalog, was_in_doubt } =
-            &mut **collected;
+        let CollectedEffects { for_log: effects, for_replicas: commands, includes_catalog } = &mut **collected;
         if !effects.is_empty() {
             // Take the timestamp while all slots of the transaction are locked. Then it is at least as late as all
             // earlier changes of these slots. So a point-in-time restore includes the whole transaction or none of it.
             effects.set_time(clock::unix_ms().max(self.wall_ms));
         }
-        let append = || {
+        let result = {
             let mut write = propagator.begin_write();
             write.replicate_transaction(commands, &self.slots);
             propagator.sink.filter(|_| !effects.is_empty()).map_or(Ok(()), |sink| write.log_transaction(sink, effects))
         };
-        let result = if std::mem::take(includes_catalog) {
-            *was_in_doubt = None;
-            propagator.commit_catalog(effects.records().next().map(|record| record.header), append)
-        } else {
-            append()
-        };
+        if std::mem::take(includes_catalog) {
+            propagator.commit_catalog();
+        }
         commands.clear();
         effects.clear();
         result

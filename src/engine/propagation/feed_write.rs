@@ -36,10 +36,10 @@ impl<'a> Propagator<'a> {
         FeedWrite { stream: self.replication_stream, lane: self.stream_lane(), replicated: None }
     }
 
-    /// Sets whether the data set may have a change that the stream and the records of the log do not show. Returns the
-    /// old value. The doubt ends with the next write to the stream. A kill before that costs a full sync.
-    pub fn set_position_in_doubt(&self, is_in_doubt: bool) -> bool {
-        self.stream_lane().entry().is_some_and(|entry| entry.set_in_doubt(is_in_doubt))
+    /// Notes that the data set may have a change that the stream and the records of the log do not show. The doubt ends
+    /// with the next write to the stream. A kill before that costs a full sync.
+    pub fn set_position_in_doubt(&self) {
+        self.stream_lane().entry().inspect(|entry| entry.set_in_doubt());
     }
 }
 

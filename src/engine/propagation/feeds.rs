@@ -26,7 +26,6 @@ use crate::engine::replication::replication_stream::{ReplicationCursor, Replicat
 use crate::engine::state::Engine;
 use crate::engine::temporary_files;
 use crate::log::journal_health::JournalError;
-use crate::log::record::RecordHeader;
 use crate::log::transaction::SlotChange;
 use crate::replication::ids::ReplicationIds;
 use crate::store::keyspace::{ObserverRegistration, SlotObserver};
@@ -69,12 +68,8 @@ pub struct FeedChanges<'e> {
 }
 
 impl<'e> FeedChanges<'e> {
-    /// Sets the log that receives effects from now on. `None` means that there is no log. Then the catalog is no
-    /// longer stored either, because its file must match the keys in the old log.
+    /// Sets the log that receives effects from now on. `None` means that there is no log.
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
-        if log.is_none() {
-            self.engine.catalog.stop_storing();
-        }
         self.engine.feeds.replication_stream.stop_storing();
         self.divert_log(log);
         // Wake the clients in WAITAOF, so that they get an error if the log is off now.
@@ -219,22 +214,11 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
-    /// Ends a transaction that includes the catalog, and tells the other shards about its changes. `append` propagates
-    /// the effects.
+    /// Ends a transaction that has changed the catalog, and tells the other shards.
     #[cold]
-    pub(in crate::engine) fn commit_catalog(
-        &self,
-        first_record: Option<RecordHeader>,
-        append: impl FnOnce() -> Result<(), JournalError>,
-    ) -> Result<(), JournalError> {
-        let (catalog, log) =
-            (&self.engine.catalog, self.sink.expect("only a server with a log begins this transaction"));
-        let has_changed = catalog.has_uncommitted_changes();
-        let outcome = catalog.commit(log, first_record, append);
-        if has_changed {
-            self.engine.indexes.follow_earlier_catalog();
-        }
-        outcome
+    pub(in crate::engine) fn commit_catalog(&self) {
+        self.engine.catalog.commit();
+        self.engine.indexes.follow_catalog();
     }
 
     /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.

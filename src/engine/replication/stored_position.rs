@@ -124,7 +124,6 @@ impl Engine {
         let Some(blocks) = ring_blocks(&*log, &config) else { return };
         self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
-        let catalog_digest = self.catalog.current().digest();
         // Keep the ids locked, so that the file gets the latest ids and write defaults.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
@@ -132,7 +131,6 @@ impl Engine {
             base_records,
             boot_id: process::boot_id(),
             ids: ids.encode(),
-            catalog_digest,
             newer_writes: self.replication.replicas.older.newer_writes(),
             write_defaults: self.replication.role.write_defaults.to_stored(),
             ..StreamHeader::default()
@@ -166,8 +164,9 @@ impl Engine {
     fn find_position(&self, storage: &dyn Storage) -> Result<Option<(ResumedStream, StreamHeader)>, Doubt> {
         let Some(stored) = StoredStream::read(storage)? else { return Ok(None) };
         let (sequences, boot_id) = (self.keyspace.sequences(), process::boot_id());
-        let (has_refused_slots, catalog_digest) = (self.slots.has_refused(), self.catalog.current().digest());
-        let log = LoadedLog { sequences: &sequences, has_refused_slots, catalog_digest, boot_id: &boot_id };
+        let (has_refused_slots, migrated_sequence) =
+            (self.slots.has_refused(), self.catalog.current().history.migrated_sequence);
+        let log = LoadedLog { sequences: &sequences, has_refused_slots, migrated_sequence, boot_id: &boot_id };
         Ok(Some((resume::resume(&stored, log)?, stored.header)))
     }
 

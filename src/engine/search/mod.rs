@@ -34,6 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
+use cairn_search::{Definitions, Item};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -63,6 +64,8 @@ const QUERY_THREADS_MAX: usize = 64;
 
 pub struct Indexes {
     live: ArcSwap<IndexSet>,
+    /// The definitions for which `live` was last checked.
+    followed: Mutex<Definitions>,
     /// Only a server that has loaded its data has this. The engines of tools and of full syncs keep no indexes.
     host: OnceLock<Arc<Host>>,
     pub cursors: Cursors,
@@ -80,9 +83,10 @@ pub struct Indexes {
 impl Default for Indexes {
     fn default() -> Indexes {
         let (live, host, cursors, shards, graph_files, idle_found) = Default::default();
-        let (query_leases, has_series_notes) = Default::default();
+        let (followed, query_leases, has_series_notes) = Default::default();
         Indexes {
             live,
+            followed,
             host,
             cursors,
             shards,
@@ -171,6 +175,19 @@ impl Indexes {
             return;
         };
         let (catalog, old, mut added) = (engine.catalog.current(), self.all(), Vec::new());
+        if engine.cluster.is_enabled() && !catalog.indexes.is_empty() {
+            exchange::wake(&engine);
+        }
+        // Aliases, synonyms and dictionaries need no change of the live indexes.
+        let followed = std::mem::replace(&mut *self.followed.lock(), catalog.indexes.clone());
+        let address = |item: Option<&Item>| match item {
+            Some(Item::Index(index)) => Some(Arc::as_ptr(&index.definition)),
+            Some(Item::Dictionary(_)) | None => None,
+        };
+        let is_kept = |name| address(catalog.indexes.item(name)) == address(followed.item(name));
+        if origin != Origin::Load && catalog.indexes.changed_names(&followed).all(is_kept) {
+            return;
+        }
         let slots_with_keys = LazyCell::new(|| engine.keyspace.occupied.iter().collect::<Groups>());
         let live = catalog.indexes.iter().map(|named| match old.find(&named.name) {
             Some(kept) if origin != Origin::Load && Arc::ptr_eq(kept.definition(), &named.definition) => kept.clone(),
@@ -195,9 +212,6 @@ impl Indexes {
         self.live.store(live.clone());
         engine.keyspace.set_indexed(self.clone(), !live.is_empty());
         added.iter().for_each(LiveIndex::schedule);
-        if engine.cluster.is_enabled() && !catalog.indexes.is_empty() {
-            exchange::wake(&engine);
-        }
     }
 
     pub fn all(&self) -> Arc<IndexSet> {

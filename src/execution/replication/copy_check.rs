@@ -57,7 +57,7 @@ pub fn note_failure(
 #[inline]
 pub fn before_propagation(cx: &mut Cx<'_>) {
     if !cx.session.failures.is_empty() {
-        cx.keyspace.pending_effects.set_position_in_doubt(true);
+        cx.keyspace.pending_effects.set_position_in_doubt();
     }
 }
 

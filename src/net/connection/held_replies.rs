@@ -2,7 +2,8 @@
 //!
 //! 1. The other ready clients run first. So one write to the socket of a replica contains the changes of all clients.
 //! 2. The sockets of the replicas get the stream (`engine/replication/live_links.rs`).
-//! 3. With `appendfsync always`, the log is synced. If the log fails, the connection closes without the replies.
+//! 3. With `appendfsync always`, and after a change of functions or indexes, the log is synced. If the log fails, the
+//!    connection closes without the replies.
 //! 4. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
 //!    an error takes the place of each reply that still waits.
 //!
@@ -91,9 +92,10 @@ impl Connection {
     pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
         let engine = &worker.engine;
         if has_changed
-            && worker.config().appendfsync == AppendFsync::Always
+            && (worker.config().appendfsync == AppendFsync::Always || self.session.awaits_disk)
             && let Some(sink) = worker.effect_sink()
         {
+            self.session.awaits_disk = false;
             self.held.get_or_insert_default().ticket = Some(sink.ticket());
         }
         let is_replicated = has_changed

@@ -5,8 +5,6 @@
 //! ```
 //! The records do not pass through the journal. Until the manifest is replaced, nothing on the disk refers to them. So
 //! recovery has nothing to undo. Checkpoints are paused, because they would read changed slots from memory.
-//!
-//! The commands must not change the catalog, because it has a file of its own.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,6 +16,7 @@ use std::task::Waker;
 use parking_lot::Mutex;
 
 use crate::base::key_slot::SlotId;
+use crate::engine::catalog::Catalog;
 use crate::engine::{EffectSink, Engine};
 use crate::log::checkpoint::{Checkpointer, JournalSource, NoPacer};
 use crate::log::journal::Journal;
@@ -57,14 +56,13 @@ pub(super) struct AtomicChange<'a> {
     growing_logs: BTreeMap<SlotId, (Box<GrowingLog>, u64)>,
     batch: PausedBatch,
     checkpointer: Option<Checkpointer>,
-    /// The digest of the catalog when the change began.
-    catalog_digest: u64,
+    old_catalog: Arc<Catalog>,
 }
 
 /// Returns true if each slot in memory has exactly the changes of its slot log.
 fn matches_slot_logs(engine: &Engine, log: &LogStore) -> bool {
     let version = log.tablespace.current();
-    SlotId::all().all(|slot| version.slot_log(slot).last_sequence == engine.keyspace.lock(slot).sequence())
+    SlotId::all_in_log().all(|slot| version.slot_log(slot).last_sequence == engine.keyspace.lock(slot).sequence())
 }
 
 impl<'a> AtomicChange<'a> {
@@ -90,7 +88,7 @@ impl<'a> AtomicChange<'a> {
             growing_logs: BTreeMap::new(),
             batch: PausedBatch::default(),
             checkpointer,
-            catalog_digest: engine.catalog.current().digest(),
+            old_catalog: engine.catalog.current(),
         })
     }
 
@@ -104,8 +102,6 @@ impl<'a> AtomicChange<'a> {
 
     /// Writes all records to the disk, so that `publish` is fast. After an error, the change must be undone.
     pub fn write_all(&mut self) -> io::Result<()> {
-        let catalog_digest = self.engine.catalog.current().digest();
-        assert_eq!(catalog_digest, self.catalog_digest, "no command changes the catalog");
         let batch = self.write_records()?;
         batch.write_back_job()()?;
         self.batch = batch.pause();
@@ -151,6 +147,12 @@ impl<'a> AtomicChange<'a> {
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));
         let (no_journal, threads) = (SlotIndex::build(&[], &mut || ()), engine.statistics.workers.len());
         let loaded = slot_loader::load_slots(engine, &tablespace.current(), &no_journal, &|_| None, threads);
+        engine.change_feeds(|_| {
+            let sequence = tablespace.current().slot_log(SlotId::CATALOG).last_sequence;
+            engine.keyspace.lock(SlotId::CATALOG).set_sequence(sequence);
+            engine.catalog.replace(self.old_catalog.clone());
+            engine.indexes.follow_earlier_catalog();
+        });
         self.end(loaded.map_err(io::Error::other))
     }
 

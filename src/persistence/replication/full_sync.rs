@@ -26,7 +26,7 @@ use crate::log::checkpoint::Pacer;
 use crate::persistence::live_reader::LiveReader;
 use crate::persistence::slot_history::LogHistory;
 use crate::persistence::snapshot::{self, SnapshotStats, SnapshotWriter};
-use crate::persistence::{live_snapshot, log_snapshot, restore};
+use crate::persistence::{catalog, live_snapshot, log_snapshot, restore};
 use crate::rdb::RdbWriteOptions;
 use crate::replication::primary::SyncMethod;
 use crate::store::DbIndex;
@@ -79,11 +79,11 @@ fn temporary_file() -> io::Result<File> {
 }
 
 /// Sets the start of the full sync, and writes an RDB file for it. `write_keys` adds the keys.
-fn write_rdb(
+fn write_rdb<'i>(
     engine: &Engine,
     full_sync: &FullSync,
     config: &Config,
-    (cursor, catalog, selected_db): (ReplicationCursor, &Catalog, DbIndex),
+    (cursor, catalog_items, selected_db): (ReplicationCursor, impl Iterator<Item = &'i [u8]>, DbIndex),
     write_keys: impl FnOnce(&mut SnapshotWriter<RdbOutput<'_>>) -> io::Result<()>,
 ) -> io::Result<SnapshotStats> {
     let full_syncs = &engine.replication.replicas.full_syncs;
@@ -92,9 +92,8 @@ fn write_rdb(
     full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
     let output = RdbOutput { file, full_syncs, full_sync, written_bytes: 0, reported_bytes: 0 };
-    let codes = catalog
-        .items()
-        .filter(|entry| if Definitions::is_stored_form(entry) { content.keys } else { content.functions });
+    let codes =
+        catalog_items.filter(|entry| if Definitions::is_stored_form(entry) { content.keys } else { content.functions });
     let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.peer) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;
@@ -124,7 +123,7 @@ fn write_live_rdb(
         }
     };
     check_catalog(engine, full_sync, &catalog)?;
-    write_rdb(engine, full_sync, config, (cursor, &catalog, selected_db), |keys| {
+    write_rdb(engine, full_sync, config, (cursor, catalog.items(), selected_db), |keys| {
         let _observer = observer;
         live_snapshot::write_keys(engine, &reader, keys, pacer, &|| {
             check_keys(engine, full_sync, &reader)?;
@@ -164,7 +163,7 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
     io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
-/// Writes the keys and indexes that the log had at the Unix time `moment_ms`, and the current functions.
+/// Writes the data set that the log had at the Unix time `moment_ms`.
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
@@ -173,11 +172,15 @@ fn write_earlier_rdb(
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
     restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
-    let (config, catalog) = (engine.config.load(), engine.catalog.for_moment(moment_ms)?);
+    let config = engine.config.load();
+    let (catalog, is_uncertain) =
+        catalog::read_earlier(&log.version, &log.index, moment_ms).map_err(io::Error::other)?;
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
-    write_rdb(engine, full_sync, &config, (cursor, &catalog, 0), |keys| {
+    write_rdb(engine, full_sync, &config, (cursor, catalog.items(), 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
-        if log_snapshot::add_earlier_keys(keys, log, moment_ms, &config, &mut pacer).map_err(io::Error::other)? {
+        if log_snapshot::add_earlier_keys(keys, log, moment_ms, &config, &mut pacer).map_err(io::Error::other)?
+            || is_uncertain
+        {
             // The tool reads this from INFO after the transfer.
             engine.persistence.clock_jumps.add(moment_ms..=moment_ms);
         }

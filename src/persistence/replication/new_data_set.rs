@@ -16,7 +16,7 @@ use crate::engine::clients::mailbox::PendingWakes;
 use crate::log::checkpoint::{JournalSource, NoPacer};
 use crate::persistence::catalog;
 use crate::persistence::import::{self, SyncHeader};
-use crate::persistence::initial_log_writer::BaseWriter;
+use crate::persistence::initial_log_writer::{BaseWriter, has_data};
 use crate::persistence::live_reader::LiveReader;
 use crate::persistence::live_slots::RecordEncoder;
 use crate::persistence::log_directory::NewLog;
@@ -34,10 +34,6 @@ pub(in crate::persistence) struct NewDataSet<'e> {
     directory: Option<NewLog>,
 }
 
-fn has_keys(slot: &SlotData) -> bool {
-    slot.dbs().any(|(_, db)| !db.is_empty())
-}
-
 impl<'e> NewDataSet<'e> {
     /// Creates an empty data set without a log.
     pub fn new(server: &'e Arc<Engine>) -> NewDataSet<'e> {
@@ -46,7 +42,6 @@ impl<'e> NewDataSet<'e> {
 
     /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.
     pub fn add_log(&mut self, directory: NewLog, options: &LogOptions) -> Result<(), String> {
-        catalog::set_storage(&self.content, &directory.locked.storage)?;
         self.log = Some(Arc::new(LogStore::open_with(&directory.locked, self.server, options, JournalStart::Later)?));
         self.directory = Some(directory);
         Ok(())
@@ -56,7 +51,7 @@ impl<'e> NewDataSet<'e> {
     pub fn load(&self, format: SyncFormat, source: &mut (dyn Read + Send)) -> Result<SyncHeader, SyncError> {
         let next_sequences = || self.server.keyspace.sequences().iter().map(|sequence| sequence + 1).collect();
         let new_bases = || self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
-        let (header, bases) = match format {
+        let (header, mut bases) = match format {
             SyncFormat::SlotCopy => {
                 let (thread_count, mut bases) = (self.server.statistics.workers.len(), new_bases());
                 (slot_copy_loader::load(source, &self.content, thread_count, bases.as_mut())?, bases)
@@ -71,24 +66,21 @@ impl<'e> NewDataSet<'e> {
         };
         // Read the end mark, if there is one.
         std::io::copy(source, &mut std::io::sink())?;
-        if !header.catalog_items.is_empty() {
-            let catalog = catalog::compile_all(self.server, &header.catalog_items).map_err(SyncError::Invalid)?;
-            let stored = self.content.catalog.update(|set| Ok(std::mem::replace(set, catalog)));
-            stored.map_err(|error| SyncError::from_storage(error.to_string()))?;
-        }
+        let catalog = catalog::compile_all(self.server, &header.catalog_items).map_err(SyncError::Invalid)?;
+        bases.as_mut().map_or(Ok(()), |bases| bases.add_catalog(&catalog))?;
+        self.content.catalog.replace(Arc::new(catalog));
         bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
         self.log.as_ref().map_or(Ok(()), |log| log.start_journal())?;
         Ok(header)
     }
 
-    /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new keys.
+    /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new data.
     fn sequences_after_swap(&self) -> Vec<u64> {
         let number = |id| {
-            let has_new_keys = has_keys(&self.content.keyspace.lock(id));
-            let slot = self.server.keyspace.lock(id);
-            slot.sequence() + u64::from(has_new_keys || has_keys(&slot))
+            let is_changed = has_data(&self.content, id) || has_data(self.server, id);
+            self.server.keyspace.lock(id).sequence() + u64::from(is_changed)
         };
-        SlotId::all().map(number).collect()
+        SlotId::all_in_log().map(number).collect()
     }
 
     /// Makes the new log the current log on the disk. The data set of the server must not change any more. After an
@@ -106,11 +98,14 @@ impl<'e> NewDataSet<'e> {
         assert!(self.directory.is_none(), "the disk has the new data set first");
         let (server, log) = (self.server, self.log.take());
         server.change_feeds(|feeds| {
-            for (id, sequence) in SlotId::all().zip(self.sequences_after_swap()) {
-                self.swap_slot(id, sequence);
+            for (id, sequence) in SlotId::all_in_log().zip(self.sequences_after_swap()) {
+                if id != SlotId::CATALOG {
+                    self.swap_keys(id);
+                }
+                server.keyspace.lock(id).set_sequence(sequence);
             }
             server.slots.accept_all(&server.keyspace);
-            server.catalog.take_from(&self.content.catalog);
+            server.catalog.replace(self.content.catalog.current());
             server.open_indexes();
             server.replication.has_linked_writes.store(false, Ordering::Relaxed);
             feeds.set_log(log.as_ref().map(|log| log.journal.clone() as _));
@@ -123,7 +118,7 @@ impl<'e> NewDataSet<'e> {
         (log, self.content.clone())
     }
 
-    fn swap_slot(&self, id: SlotId, sequence: u64) {
+    fn swap_keys(&self, id: SlotId) {
         let keyspace = &self.server.keyspace;
         let (mut old, mut new) = (keyspace.lock(id), self.content.keyspace.lock(id));
         for (index, key) in old.watched_keys() {
@@ -140,7 +135,6 @@ impl<'e> NewDataSet<'e> {
             keyspace.update_earliest_expiry(old.db_or_empty(index).earliest_expiry_ms());
             new.put_db(index, old_db);
         }
-        old.set_sequence(sequence);
     }
 }
 

@@ -30,6 +30,7 @@ use crate::execution::replication::copy_check;
 use crate::execution::replication::reach::reach_of;
 use crate::execution::{CommandLookup, Executor, RequestBatch};
 use crate::log::replication::StreamMark;
+use crate::persistence::catalog;
 use crate::persistence::log_store::LogStore;
 use crate::replication::rewind::{Branch, DivergedSlots, Replay, Rewind, RewindError, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame, read_run};
@@ -82,25 +83,29 @@ fn is_transaction_open(was_open: bool, reach: &Reach) -> bool {
     *reach == Reach::Multi || was_open && *reach != Reach::Exec
 }
 
-/// Calls `visit` for each record of a copy, with its database.
+/// Calls `visit` for each record of a copy, with its database. Returns the items of its catalog.
 fn visit_copy(
     copy: &mut (impl Read + Seek),
     mut visit: impl FnMut(DbIndex, &[&[u8]]) -> Result<(), RewindError>,
-) -> Result<(), RewindError> {
-    let (mut reader, mut decoder) = (read_from_start(copy)?, CopyDecoder::default());
+) -> Result<Vec<Vec<u8>>, RewindError> {
+    let (mut reader, mut decoder, mut items) = (read_from_start(copy)?, CopyDecoder::default(), Vec::new());
     while let Some(bytes) = decoder.needed_bytes() {
         let mut piece = Vec::new();
         if reader.by_ref().take(bytes).read_to_end(&mut piece)? as u64 != bytes {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        // The catalog has not diverged, so the catalog in the copy is not needed.
-        let Some(Frame::Records(records)) = decoder.decode(piece)? else { continue };
-        for record in records.runs().flat_map(|(_, run)| read_run(run)) {
-            let record = record?;
-            visit(record.header.database, &record.effect.arguments().collect::<Vec<_>>())?;
+        match decoder.decode(piece)? {
+            Some(Frame::CatalogItem(item)) => items.push(item),
+            Some(Frame::Records(records)) => {
+                for record in records.runs().flat_map(|(_, run)| read_run(run)) {
+                    let record = record?;
+                    visit(record.header.database, &record.effect.arguments().collect::<Vec<_>>())?;
+                }
+            }
+            _ => {}
         }
     }
-    Ok(())
+    Ok(items)
 }
 
 /// Finds the slots that have diverged since the branch. Returns `None` if this server needs a full sync.
@@ -138,10 +143,6 @@ pub fn check_missed(engine: &Engine, plan: &RewindPlan, missed: &mut (impl Read 
     let (mut diverged, mut is_in_transaction) = (plan.diverged.clone(), false);
     visit_missed(engine, plan, missed, |command, reach| {
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
-        // A flush also drops the indexes.
-        if reach == Reach::Everything && engine.catalog.current().indexes.items().next().is_some() {
-            return Err(RewindError::ChangedCatalog);
-        }
         match diverged.add_missed(&reach)? {
             Replay::Run => check_database(engine, command.database),
             Replay::Skip => Ok(()),
@@ -160,6 +161,7 @@ pub fn check_copy(engine: &Engine, plan: &RewindPlan, copy: &mut (impl Read + Se
         Reach::Keys { slots, .. } if slots.iter().all(|slot| plan.copied.contains(*slot)) => check_database(engine, db),
         _ => Err(RewindError::WrongCopy),
     })
+    .map(drop)
 }
 
 fn check_database(engine: &Engine, db: DbIndex) -> Result<(), RewindError> {
@@ -255,7 +257,7 @@ fn discard_data_set(engine: &Engine) -> io::Result<()> {
     empty_slots(engine, &SlotSet::all())
 }
 
-/// Runs the missed commands, and replaces the copied slots. `after_command` gets the result of each command, and
+/// Runs the missed commands, and replaces the copied slots and the catalog. `after_command` gets the result of each command, and
 /// decides if the work continues.
 fn run_commands<F: Read + Seek>(
     engine: &Arc<Engine>,
@@ -277,11 +279,15 @@ fn run_commands<F: Read + Seek>(
     empty_slots(engine, &plan.copied)?;
     let delay = Duration::from_micros(u64::try_from(engine.config.load().key_load_delay).unwrap_or(0));
     runner = CommandRunner::new(engine, CommandLookup::with_default_names());
-    visit_copy(&mut files.copy, |db, arguments| {
+    let items = visit_copy(&mut files.copy, |db, arguments| {
         std::thread::sleep(delay);
         loaded_bytes.fetch_add(arguments.iter().map(|argument| argument.len() as u64).sum(), Ordering::Relaxed);
         after_command(runner.run(db, arguments))
-    })
+    })?;
+    after_command(catalog::replace_items(engine, &items).map_err(|reason| {
+        tracing::warn!("The rewind cannot succeed, because of the functions or indexes: {reason}");
+        RewindError::CommandFailed
+    }))
 }
 
 /// Replaces the discarded commands in the stream by the missed ones.

@@ -75,7 +75,6 @@ impl PersistenceService {
         }
         let directory = LogDirectory::in_data_directory(&self.directory);
         let new = directory.create_new(directory.lock()?)?;
-        catalog::set_storage(engine, &new.locked.storage)?;
         let log = Arc::new(LogStore::open(&new.locked, engine, &log_options(engine, &engine.config.load()))?);
         let mut pacer = CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT));
         initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;

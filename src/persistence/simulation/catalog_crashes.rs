@@ -12,12 +12,14 @@ use super::change_history::ChangeHistory;
 use super::clients::WorkerClients;
 use super::commands::{self, RequestWords, parse_request};
 use super::seeds::run_seeds;
-use super::server::{DiskHealth, FILE_BYTES, SimulatedServer};
+use super::server::{FILE_BYTES, SimulatedServer};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::engine::EffectSink;
+use crate::log::checkpoint::NoPacer;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
+use crate::persistence::catalog::read_earlier;
 
 /// Number of seeds in a normal test run.
 const SEEDS: u64 = 12;
@@ -26,12 +28,12 @@ const REQUESTS: usize = 6;
 /// Number of crash states that the test checks for each request.
 const CHECKED_CRASHES: usize = 4;
 
-/// The digest of the catalog, and the sequence number of each slot that has changes.
-type State = (u64, Vec<(SlotId, u64)>);
+/// The items of the catalog, and the sequence number of each slot that has changes.
+type State = (Vec<u8>, Vec<(SlotId, u64)>);
 
 fn state_of(server: &SimulatedServer) -> State {
-    let sequences = SlotId::all().zip(server.engine.keyspace.sequences());
-    (server.engine.catalog.current().digest(), sequences.filter(|(_, sequence)| *sequence > 0).collect())
+    let sequences = SlotId::all_in_log().zip(server.engine.keyspace.sequences());
+    (server.engine.catalog.current().indexes.encode(), sequences.filter(|(_, sequence)| *sequence > 0).collect())
 }
 
 /// Returns a single command or a transaction that changes the catalog, and usually keys.
@@ -69,6 +71,8 @@ fn run_with_crashes(server: &SimulatedServer, disk: &SimulatedDisk, rng: &mut Rn
     }
     let requests = random_request(rng);
     let (replies, _) = WorkerClients::new(server, 0).run(server, rng, &requests);
+    // An error here makes the log fail.
+    let _ = server.log.journal.make_durable();
     disk.clear_failures();
     (memchr::memmem::find(&replies, b"MISCONF").is_some(), take(&mut shared.lock().2))
 }
@@ -79,7 +83,9 @@ fn run_seed(seed: u64, directory: &Path) {
     let image_directory = directory.join("image");
     fs::create_dir_all(&image_directory).expect("a directory");
     for _ in 0..REQUESTS {
-        let server = SimulatedServer::start(&disk, DiskHealth::Good, directory, &history, &mut rng).expect("a start");
+        let server = SimulatedServer::recover(&disk, directory, &history, &mut rng).expect("a start");
+        server.engine.run_no_index_jobs();
+        server.engine.open_indexes();
         server.wait_until_writable(false);
         history.lock().truncate(&state_of(&server).1.into_iter().collect());
         let setup = ["FT.CREATE own PREFIX 1 own: SCHEMA tag TAG", "HSET own:1 tag a", "HSET own:2 tag b"];
@@ -87,7 +93,10 @@ fn run_seed(seed: u64, directory: &Path) {
         server.engine.check_indexes();
         server.log.journal.make_durable().expect("nothing is wrong with the disk");
 
-        let (before, old_indexes) = (state_of(&server), server.engine.catalog.current().indexes.encode());
+        if rng.below(2) == 0 {
+            server.log.checkpoint(rng.below(2) == 0, u64::MAX, &mut NoPacer).expect("nothing is wrong with the disk");
+        }
+        let before = state_of(&server);
         let moment_ms = clock::unix_ms();
         while clock::unix_ms() == moment_ms {
             thread::yield_now();
@@ -95,18 +104,16 @@ fn run_seed(seed: u64, directory: &Path) {
         let recovered_state = |image: &SimulatedDisk, rng: &mut Rng| {
             let server =
                 SimulatedServer::recover(&image.after_kill(), &image_directory, &history, rng).expect("a start");
-            let catalog = &server.engine.catalog;
-            assert_eq!(catalog.for_moment(moment_ms).expect("a history").indexes.encode(), old_indexes);
-            assert_eq!(catalog.history_from_ms(), 0);
+            server.log.with_history(|version, index| {
+                assert_eq!(read_earlier(version, index, moment_ms).expect("a history").0.indexes.encode(), before.0);
+            });
             state_of(&server)
         };
         let (is_refused, mut images) = run_with_crashes(&server, &disk, &mut rng);
         let after = state_of(&server);
         if !server.has_failed() {
             assert!(!is_refused || after == before, "a refused request has changed {before:?} to {after:?}");
-            // A change of the catalog is durable at once.
-            let image = if before.0 == after.0 { disk.after_kill() } else { disk.after_crash(rng.next_u64()) };
-            assert_eq!(recovered_state(&image, &mut rng), after);
+            assert_eq!(recovered_state(&disk.after_kill(), &mut rng), after);
         }
         images.push(disk.after_crash(rng.next_u64()));
         // The next server uses the disk that is checked last.

@@ -164,6 +164,9 @@ impl ReplayOracle {
     /// Returns the digest of a slot after the change with this sequence number.
     pub fn digest(&mut self, history: &ChangeHistory, slot: SlotId, sequence: u64) -> Digest {
         let changes = history.slots.get(&slot).map_or(&[][..], |changes| &changes[..sequence as usize]);
+        if slot == SlotId::CATALOG {
+            return slot_digest(&self.engine, slot);
+        }
         for change in changes {
             let arguments: Vec<&[u8]> = change.arguments.iter().map(Vec::as_slice).collect();
             let replayed = self.replayer.replay_command(slot, change.db, change.time_ms, &arguments);

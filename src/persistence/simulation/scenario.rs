@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::change_history::{ChangeHistory, ReplayOracle, SlotPositions};
 use super::seeds::run_seeds;
-use super::server::{DiskHealth, FILE_BYTES, SimulatedServer, engine};
+use super::server::{FILE_BYTES, SimulatedServer, engine};
 use super::server_run::ServerRun;
 use crate::base::random::Rng;
 use crate::log::manifest;
@@ -75,8 +75,7 @@ impl Scenario {
                     [libc::EIO, libc::ENOSPC][self.rng.below(2) as usize],
                 );
             }
-            let health = if is_full || has_faults { DiskHealth::FullOrFaulty } else { DiskHealth::Good };
-            let started = SimulatedServer::start(&self.disk, health, &self.directory, &self.history, &mut self.rng);
+            let started = SimulatedServer::start(&self.disk, &self.directory, &self.history, &mut self.rng);
             self.disk.clear_failures();
             self.disk.set_capacity(u64::MAX);
             match started {
@@ -124,14 +123,12 @@ impl Scenario {
     fn check_image(&mut self, disk: SimulatedDisk, durable: &SlotPositions, appended: &SlotPositions) {
         let directory = self.directory.join("image");
         fs::create_dir_all(&directory).expect("a directory");
-        let server =
-            SimulatedServer::start(&disk, DiskHealth::Good, &directory, &self.history, &mut self.rng).expect("a start");
+        let server = SimulatedServer::start(&disk, &directory, &self.history, &mut self.rng).expect("a start");
         let found = server.check_recovered(&mut self.oracle, &self.history.lock(), durable, appended);
         if self.rng.below(2) == 0 {
             let disk = disk.after_crash(self.rng.next_u64());
             drop(server);
-            let server = SimulatedServer::start(&disk, DiskHealth::Good, &directory, &self.history, &mut self.rng)
-                .expect("a start");
+            let server = SimulatedServer::start(&disk, &directory, &self.history, &mut self.rng).expect("a start");
             server.check_recovered(&mut self.oracle, &self.history.lock(), &found, &found);
         }
     }

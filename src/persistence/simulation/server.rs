@@ -17,7 +17,7 @@ use crate::base::random::Rng;
 use crate::config::choices::ProtectedAction;
 use crate::config::{Config, LiveConfig};
 use crate::engine::Engine;
-use crate::engine::catalog::CatalogError;
+use crate::engine::catalog::Catalog;
 use crate::engine::persistence_state::LogStatus;
 use crate::execution::registry;
 use crate::log::checkpoint::NoPacer;
@@ -27,7 +27,6 @@ use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
 use crate::log::simulated_disk::SimulatedDisk;
 use crate::log::storage::Storage;
-use crate::persistence::catalog;
 use crate::persistence::checkpoint_tuning::CheckpointTuning;
 use crate::persistence::log_directory::LockedDirectory;
 use crate::persistence::log_store::{LogOptions, LogSizes, LogStore};
@@ -41,12 +40,6 @@ pub const FILE_UNITS: u32 = 160;
 const CHECKPOINT_BYTES: u64 = 4096;
 /// Time limit for everything that the tests wait for.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum DiskHealth {
-    Good,
-    FullOrFaulty,
-}
 
 pub struct SimulatedServer {
     pub engine: Arc<Engine>,
@@ -68,23 +61,17 @@ pub fn engine() -> Arc<Engine> {
     Arc::new(Engine::new(LiveConfig::new(config(), None), WORKERS, registry::count(), hasher))
 }
 
-/// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes.
-fn open_indexes(engine: &Arc<Engine>, health: DiskHealth) {
+/// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes. The log lacks them.
+fn open_indexes(engine: &Arc<Engine>) {
     let index = |line: &str| {
         let definition = Definition::parse(line.split(' ').map(Vec::from).collect()).unwrap();
         let item = Item::Index(NamedDefinition::new(line.into(), definition.into()));
         (item.name(), Some(item))
     };
     let lines = ["SCHEMA field0 TAG field1 TEXT field2 TAG", "ON JSON SCHEMA $..text TAG $.*.list[*] NUMERIC"];
-    let added = engine.catalog.update(|catalog| {
-        catalog.indexes.apply(lines.map(index));
-        Ok(())
-    });
-    match added {
-        // The server runs with the indexes that it has.
-        Err(CatalogError::Write(_)) if health == DiskHealth::FullOrFaulty => {}
-        added => added.expect("nothing is wrong with the disk"),
-    }
+    let mut catalog = Catalog::clone(&engine.catalog.current());
+    catalog.indexes.apply(lines.map(index));
+    engine.catalog.replace(Arc::new(catalog));
     engine.run_no_index_jobs();
     engine.open_indexes();
     engine.check_indexes();
@@ -122,12 +109,11 @@ impl SimulatedServer {
     /// Starts a server with the data on `disk`, and adds indexes. Only the lock file is in `directory`.
     pub fn start(
         disk: &SimulatedDisk,
-        health: DiskHealth,
         directory: &Path,
         history: &Arc<Mutex<ChangeHistory>>,
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
-        SimulatedServer::recover(disk, directory, history, rng).inspect(|server| open_indexes(&server.engine, health))
+        SimulatedServer::recover(disk, directory, history, rng).inspect(|server| open_indexes(&server.engine))
     }
 
     /// Like [`SimulatedServer::start`], but leaves the catalog as it is, and opens no index.
@@ -143,7 +129,6 @@ impl SimulatedServer {
         let storage = Arc::new(disk.clone());
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };
         let options = options(rng);
-        catalog::load_if_new(&engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &engine, &options)?);
         engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&log) as _);
         let recorder = Arc::new(RecordingSink::new(log.journal.clone(), history.clone(), options.lanes));
@@ -227,7 +212,7 @@ impl SimulatedServer {
     ) -> SlotPositions {
         assert_eq!(self.engine.slots.refused(), [], "nothing is damaged");
         let mut found = SlotPositions::new();
-        for slot in SlotId::all() {
+        for slot in SlotId::all_in_log() {
             let sequence = self.engine.keyspace.lock(slot).sequence();
             let (least, most) = (durable.get(&slot).copied().unwrap_or(0), appended.get(&slot).copied().unwrap_or(0));
             let number = slot.number();

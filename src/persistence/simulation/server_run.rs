@@ -281,6 +281,9 @@ impl<'l, 'a> BackgroundWork<'l, 'a> {
         let mut positions = SlotPositions::new();
         for (slot, log) in version.slot_logs() {
             positions.insert(slot, log.last_sequence);
+            if slot == SlotId::CATALOG {
+                continue;
+            }
             let whole = digest_at(&version, slot, u64::MAX, scratch);
             let (number, expected) = (slot.number(), oracle.digest(&history, slot, log.last_sequence));
             assert_eq!(whole, expected, "slot {number} at {}\n{}", log.last_sequence, history.describe(slot));

@@ -32,7 +32,7 @@ fn samples() -> Vec<Item> {
             synonyms: Arc::new(synonyms),
         })
     };
-    let dictionary = Dictionary { name: b"d".to_vec(), words: [b"One".to_vec(), b"two".to_vec()].into() };
+    let dictionary = Dictionary { name: b"d".to_vec(), words: ["One", "two"].map(Vec::from).into_iter().collect() };
     (0..).zip(DEFINITIONS).map(index).chain([Item::Dictionary(dictionary)]).collect()
 }
 

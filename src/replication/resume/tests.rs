@@ -229,7 +229,7 @@ impl Server {
         let stored = StoredStream::read(disk)?.ok_or(StreamFileError::Damaged("the header"))?;
         let stream = resume(
             &stored,
-            LoadedLog { sequences: &self.sequences, has_refused_slots: false, catalog_digest: 1, boot_id },
+            LoadedLog { sequences: &self.sequences, has_refused_slots: false, migrated_sequence: 0, boot_id },
         )?;
         let mut bytes = Vec::new();
         for start in (block_start(self.first_offset)..stream.start).step_by(BLOCK_BYTES as usize) {
@@ -356,7 +356,7 @@ fn changes_that_the_stream_has_not_counted_need_a_full_sync() {
             assert!(matches!(server.resume_on(&server.disk, BOOT_ID), Err(Doubt::OtherRecords)));
         }
         server.sequences[0] = sequence;
-        server.writer.file().lane(1).set_in_doubt(true);
+        server.writer.file().lane(1).set_in_doubt();
         assert!(matches!(server.resume_on(&server.disk, BOOT_ID), Err(Doubt::InterruptedChange)));
     });
 }

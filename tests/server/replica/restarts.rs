@@ -446,13 +446,14 @@ fn a_new_log_of_a_primary_knows_the_selected_database() {
 fn files_of_another_time_cost_a_full_sync() {
     let (mut primary, mut replica) = start_pair();
     let file = |node: &Node, name: &str| node.directory.path(&format!("cairn-log/{name}"));
-    let old_functions = fs::read(file(&replica, "functions")).unwrap();
+    let old_position = fs::read(file(&replica, "replication")).unwrap();
     let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
     assert_eq!(primary.server.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
     wait_until_level(&primary.server, &replica.server);
     replica.stop(Stop::Kill);
-    fs::write(file(&replica, "functions"), old_functions).unwrap();
+    fs::write(file(&replica, "replication"), old_position).unwrap();
     replica.start_again(Some(&primary.server));
+    assert!(replica.server.log().contains("the log and the stored stream have different changes"));
     wait_until_level(&primary.server, &replica.server);
     assert_eq!(replica.server.client().run("FUNCTION LIST").items().len(), 1);
 

@@ -145,19 +145,27 @@ fn changes_in_unknown_slots_need_a_full_sync() {
     assert_eq!(full_syncs(&new), 2);
 }
 
-/// A rewind cannot replace the keys and the file of the libraries in one step.
 #[test]
-fn a_missed_change_of_the_libraries_needs_a_full_sync() {
-    let directory = DataDirectory::new();
-    let (old, new) = start_branches(&directory, "MSET a 1 b 1");
-    check(&mut old.client(), "INCR a");
-    let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
-    assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
-    follow(&old, &new);
-    assert_equal(&new, &old);
-    assert_eq!(old.client().run("FUNCTION DUMP"), new.client().run("FUNCTION DUMP"));
-    assert_discarded(&old, "SELECT 0\nINCR a");
-    assert_eq!(full_syncs(&new), 1);
+fn a_rewind_replaces_the_functions_and_indexes() {
+    for discarded in ["INCR a", "FT.DICTADD discarded word"] {
+        let directory = DataDirectory::new();
+        let (mut old, new) = start_branches(&directory, "MSET a 1 b 1\nFT.CREATE dropped SCHEMA t TAG\nHSET h t x");
+        check(&mut old.client(), discarded);
+        let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
+        assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
+        check(&mut new.client(), "FT.DROPINDEX dropped\nFT.CREATE missed SCHEMA t TAG");
+        follow(&old, &new);
+        assert_equal(&new, &old);
+        assert_discarded(&old, &format!("SELECT 0\n{discarded}"));
+        assert_eq!(full_syncs(&new), 0);
+        for _ in 0..2 {
+            assert_eq!(old.client().run("FUNCTION DUMP"), new.client().run("FUNCTION DUMP"));
+            let indexes = "FT._LIST => [+missed]\nFT.SEARCH missed * LIMIT 0 0 => [:1]\nFT.DICTDUMP discarded => []";
+            check(&mut old.client(), indexes);
+            old.kill();
+            old = Server::start_on(&directory, &[]);
+        }
+    }
 }
 
 #[test]

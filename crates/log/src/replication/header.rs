@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut};
 use super::HEADER_BYTES;
 
 const MAGIC: &[u8; 8] = b"CAIRNREP";
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// Encodes `synced_records: None`.
 const NOT_SYNCED: u64 = u64::MAX;
 const FURTHER_FEATURE_BYTES: usize = size_of::<u64>() - 2;
@@ -37,8 +37,8 @@ pub struct StreamHeader {
     pub ids: Vec<u8>,
     /// A random number for the checksums of the blocks. It changes when the files get another stream.
     pub salt: u64,
-    /// Digest of the catalog of the data set. 0 if it is unknown.
-    pub catalog_digest: u64,
+    /// True for the versions 1 and 2. Their sums lack the records of the migration to disk format 3.
+    pub is_before_migration: bool,
     pub newer_writes: NewerWrites,
     /// Names and values of the directives with which a Redis primary has run its writes. `None` if they are unknown.
     pub write_defaults: Option<Vec<Vec<u8>>>,
@@ -73,7 +73,6 @@ impl StreamHeader {
         put_text(&mut bytes, &self.boot_id);
         put_text(&mut bytes, &self.ids);
         bytes.put_u64_le(self.salt);
-        bytes.put_u64_le(self.catalog_digest);
         // The features are in three places, so that the files of earlier releases have zeros for the later features.
         let [first, second, further @ ..] = self.newer_writes.features.to_le_bytes();
         bytes.put_u8(first);
@@ -98,16 +97,19 @@ impl StreamHeader {
         if checksum != crc32fast::hash(content).to_le_bytes() {
             return None;
         }
-        let layout = match (rest.get_u32_le(), rest.get_u32_le() as usize) {
+        let version = rest.get_u32_le();
+        let layout = match (version, rest.get_u32_le() as usize) {
             (1, lanes) => Layout { lanes, queues: 0 },
-            (VERSION, lanes) => Layout { lanes, queues: lanes },
+            (2..=VERSION, lanes) => Layout { lanes, queues: lanes },
             _ => return None,
         };
         let (first_offset, base_records) = (rest.get_u64_le(), rest.get_u64_le());
         let synced_records = Some(rest.get_u64_le()).filter(|records| *records != NOT_SYNCED);
         let blocks = Some(rest.get_u32_le()).filter(|blocks| *blocks > 0)?;
         let (boot_id, ids) = (get_text(&mut rest)?, get_text(&mut rest)?);
-        let (salt, catalog_digest) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let (salt, is_before_migration) = (rest.try_get_u64_le().ok()?, version < 3);
+        // Earlier versions have a digest of the catalog here.
+        rest.split_off(..if is_before_migration { 8 } else { 0 })?;
         let (first, end_offset, second) =
             (rest.try_get_u8().ok()?, rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()?);
         let write_defaults = match rest.try_get_u16_le().ok()?.checked_sub(1) {
@@ -127,7 +129,7 @@ impl StreamHeader {
                 boot_id,
                 ids,
                 salt,
-                catalog_digest,
+                is_before_migration,
                 newer_writes,
                 write_defaults,
             },

@@ -147,8 +147,8 @@ impl<'a> LaneEntry<'a> {
         self.set(IN_DOUBT, 0);
     }
 
-    /// Sets whether the data set may have a change that neither the stream nor the records show. Returns the old value.
-    pub fn set_in_doubt(self, is_in_doubt: bool) -> bool {
-        self.0[IN_DOUBT].swap(u64::from(is_in_doubt), Ordering::AcqRel) != 0
+    /// Notes that the data set may have a change that neither the stream nor the records show.
+    pub fn set_in_doubt(self) {
+        self.set(IN_DOUBT, 1);
     }
 }

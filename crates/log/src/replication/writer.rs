@@ -90,11 +90,6 @@ impl StreamWriter {
         self.write_header()
     }
 
-    pub fn set_catalog_digest(&mut self, digest: u64) -> io::Result<()> {
-        self.header.catalog_digest = digest;
-        self.write_header()
-    }
-
     pub fn set_write_defaults(&mut self, words: Option<Vec<Vec<u8>>>) -> io::Result<()> {
         self.header.write_defaults = words;
         self.write_header()

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Definition, Field, Synonyms, VectorOptions};
+use super::{Definition, Field, Synonyms, TextSet, VectorOptions};
 use crate::wire::{Decoder, Encoder};
 
 const INDEX_START: &[u8] = b"#!index 1\n";
@@ -34,7 +34,7 @@ impl NamedDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Dictionary {
     pub name: Vec<u8>,
-    pub words: BTreeSet<Vec<u8>>,
+    pub words: TextSet,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -118,7 +118,7 @@ impl Item {
                 }
                 all.extend(aliases.iter().map(|alias| command("FT.ALIASUPDATE", alias, &mut [name].into_iter())));
                 for (group, words) in synonyms.groups() {
-                    let mut update = command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words));
+                    let mut update = command("FT.SYNUPDATE", name, &mut [group].into_iter().chain(words.iter()));
                     // Otherwise this word would be taken for the option.
                     if update[3].eq_ignore_ascii_case(b"SKIPINITIALSCAN") {
                         update.insert(3, b"SKIPINITIALSCAN");
@@ -138,16 +138,13 @@ impl Item {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = if let Item::Index(_) = self { INDEX_START } else { DICTIONARY_START }.to_vec();
-        let write_named = |bytes: &mut Vec<u8>, name, texts: &BTreeSet<Vec<u8>>| {
-            write_list(bytes, &[name].into_iter().chain(texts.iter().cloned()).collect::<Vec<Vec<u8>>>());
-        };
         match self {
             Item::Index(index) => {
-                write_named(&mut bytes, index.name.clone(), &index.aliases);
+                write_named(&mut bytes, &index.name, index.aliases.iter());
                 write_list(&mut bytes, &index.definition.arguments);
-                index.synonyms.groups().for_each(|(group, words)| write_named(&mut bytes, group.clone(), words));
+                index.synonyms.groups().for_each(|(group, words)| write_named(&mut bytes, group, words.iter()));
             }
-            Item::Dictionary(dictionary) => write_named(&mut bytes, dictionary.name.clone(), &dictionary.words),
+            Item::Dictionary(dictionary) => write_named(&mut bytes, &dictionary.name, dictionary.words.iter()),
         }
         bytes
     }
@@ -160,6 +157,7 @@ impl Item {
         };
         if let Some(mut rest) = bytes.strip_prefix(DICTIONARY_START) {
             let (name, words) = take_named(&mut rest)?;
+            let words = TextSet::from_iter(words);
             return (rest.is_empty() && !words.is_empty()).then_some(Item::Dictionary(Dictionary { name, words }));
         }
         let (mut rest, mut synonyms) = (bytes.strip_prefix(INDEX_START)?, Synonyms::default());
@@ -171,6 +169,10 @@ impl Item {
         }
         Some(Item::Index(NamedDefinition { name, aliases, definition: definition.into(), synonyms: synonyms.into() }))
     }
+}
+
+fn write_named<'a>(bytes: &mut Vec<u8>, name: &'a Vec<u8>, texts: impl Iterator<Item = &'a Vec<u8>>) {
+    write_list(bytes, &Vec::from_iter([name].into_iter().chain(texts)));
 }
 
 fn write_list(bytes: &mut Vec<u8>, texts: &[impl AsRef<[u8]>]) {

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Dictionary, Item, ItemName, NamedDefinition};
+use super::{Dictionary, Item, ItemName, NamedDefinition, SharedMap};
 use crate::wire::{Decoder, Encoder};
 
 const VERSIONS_START: &[u8] = b"#!versions 1\n";
@@ -52,10 +52,17 @@ pub type Change = (ItemName, Option<Item>);
 #[derive(Debug)]
 struct Stored {
     item: Item,
-    bytes: Vec<u8>,
+    /// Only snapshots and other nodes need the stored form.
+    bytes: OnceLock<Vec<u8>>,
 }
 
-#[derive(Clone, Debug, Default)]
+impl Stored {
+    fn bytes(&self) -> &[u8] {
+        self.bytes.get_or_init(|| self.item.encode())
+    }
+}
+
+#[derive(Clone, Debug)]
 struct Entry {
     version: Version,
     stored: Option<Arc<Stored>>,
@@ -63,7 +70,7 @@ struct Entry {
 
 impl Entry {
     fn new(version: Version, item: Option<Item>) -> Entry {
-        Entry { version, stored: item.map(|item| Arc::new(Stored { bytes: item.encode(), item })) }
+        Entry { version, stored: item.map(|item| Arc::new(Stored { bytes: OnceLock::new(), item })) }
     }
 
     fn item(&self) -> Option<&Item> {
@@ -74,10 +81,10 @@ impl Entry {
 /// A clone shares the definitions.
 #[derive(Clone, Debug, Default)]
 pub struct Definitions {
-    entries: BTreeMap<ItemName, Entry>,
-    /// The stored form of the versions. `None` if all are the default.
-    versions_item: Option<Arc<[u8]>>,
-    /// The first index with each alias. Each change of the items resets it.
+    entries: SharedMap<ItemName, Entry>,
+    /// The stored form of the versions. `None` if all are the default. Each change resets it.
+    versions_item: OnceLock<Option<Arc<[u8]>>>,
+    /// The first index with each alias. Each change resets it.
     aliases: OnceLock<Arc<BTreeMap<Vec<u8>, Vec<u8>>>>,
 }
 
@@ -129,18 +136,38 @@ impl Definitions {
         self.entries.get(name).map(|entry| entry.version)
     }
 
+    /// Sets the version and the item of a name. Without both, the name becomes unknown.
+    pub fn set(&mut self, name: ItemName, version: Version, item: Option<Item>) {
+        self.set_entry(
+            name,
+            Some(Entry::new(version, item)).filter(|it| it.stored.is_some() || version != Version::default()),
+        );
+    }
+
+    fn set_entry(&mut self, name: ItemName, entry: Option<Entry>) {
+        (self.versions_item, self.aliases) = Default::default();
+        match entry {
+            Some(entry) => self.entries.insert(name, entry),
+            None => self.entries.remove(&name),
+        };
+    }
+
     /// Makes changes without versions, as on a single server.
     pub fn apply(&mut self, changes: impl IntoIterator<Item = Change>) {
-        self.aliases.take();
-        for (name, item) in changes {
-            match item {
-                Some(_) => self.entries.insert(name, Entry::new(Version::default(), item)),
-                None => self.entries.remove(&name),
-            };
-        }
-        if self.versions_item.is_some() {
-            self.after_new_versions();
-        }
+        changes.into_iter().for_each(|(name, item)| self.set(name, Version::default(), item));
+    }
+
+    /// Forgets the temporary indexes. A restore leaves them out, because they would delete the restored keys.
+    pub fn remove_temporary(&mut self) {
+        self.apply(Vec::from_iter(self.items().filter(|item| item.is_temporary()).map(|item| (item.name(), None))));
+    }
+
+    /// Iterates over the names that were set or removed since `old`. It is fast if these definitions come from a clone
+    /// of `old`.
+    pub fn changed_names<'a>(&'a self, old: &'a Definitions) -> impl Iterator<Item = &'a ItemName> {
+        let address = |entry: &Entry| entry.stored.as_ref().map(Arc::as_ptr);
+        self.entries
+            .differing_keys(&old.entries, move |new, old| new.version == old.version && address(new) == address(old))
     }
 
     /// Returns the changes that remove all items.
@@ -165,13 +192,9 @@ impl Definitions {
         Definitions::of_changes(changes, self.highest_version().next(unix_ms, random))
     }
 
-    pub(super) fn of_states(states: impl Iterator<Item = (ItemName, Version, Option<Item>)>) -> Definitions {
-        Definitions::of(states.map(|(name, version, item)| (name, Entry::new(version, item))).collect())
-    }
-
-    fn of(entries: BTreeMap<ItemName, Entry>) -> Definitions {
+    fn of(entries: SharedMap<ItemName, Entry>) -> Definitions {
         let mut definitions = Definitions { entries, ..Definitions::default() };
-        definitions.after_new_versions();
+        definitions.forget_oldest_removals();
         definitions
     }
 
@@ -183,20 +206,19 @@ impl Definitions {
 
     /// Takes the newer versions of `other`. An index with the same arguments keeps the [`Arc`] of its definition.
     pub fn merge(&mut self, other: &Definitions) {
-        self.aliases.take();
-        for (name, entry) in other.newer_than(self).entries {
-            let entry = match (self.item(&name), entry.item()) {
+        for (name, entry) in other.newer_than(self).entries.iter() {
+            let entry = match (self.item(name), entry.item()) {
                 (Some(Item::Index(old)), Some(Item::Index(new)))
                     if old.definition.arguments == new.definition.arguments =>
                 {
                     let kept = NamedDefinition { definition: old.definition.clone(), ..new.clone() };
                     Entry::new(entry.version, Some(Item::Index(kept)))
                 }
-                _ => entry,
+                _ => entry.clone(),
             };
-            self.entries.insert(name, entry);
+            self.set_entry(name.clone(), Some(entry));
         }
-        self.after_new_versions();
+        self.forget_oldest_removals();
     }
 
     /// Iterates over all names, also the removed ones.
@@ -206,10 +228,10 @@ impl Definitions {
 
     /// Returns a hash of the names and their versions.
     pub fn digest(&self) -> u64 {
-        let of_versions = xxh3_64_with_seed(self.versions_item.as_deref().unwrap_or_default(), 0);
+        let of_versions = xxh3_64_with_seed(self.versions_item().unwrap_or_default(), 0);
         self.entries
-            .keys()
-            .map(ItemName::parts)
+            .iter()
+            .map(|(name, _)| name.parts())
             .fold(of_versions, |digest, (kind, name)| xxh3_64_with_seed(name, digest ^ kind))
     }
 
@@ -225,36 +247,45 @@ impl Definitions {
         Some(definitions)
     }
 
-    fn after_new_versions(&mut self) {
-        let removed = self.entries.values().filter(|entry| entry.stored.is_none());
-        let mut versions: Vec<Version> = removed.map(|entry| entry.version).collect();
-        if let Some(excess) = versions.len().checked_sub(REMOVED_NAMES_MAX) {
-            let oldest_kept = *versions.select_nth_unstable(excess).1;
-            self.entries.retain(|_, entry| entry.stored.is_some() || entry.version >= oldest_kept);
+    fn forget_oldest_removals(&mut self) {
+        if self.entries.len() <= REMOVED_NAMES_MAX {
+            return;
         }
-        let mut versioned = self.entries.iter().filter(|(_, entry)| entry.version != Version::default()).peekable();
-        self.versions_item = versioned.peek().is_some().then(|| {
+        let removed = self.entries.iter().filter(|(_, entry)| entry.stored.is_none());
+        let mut removed: Vec<(Version, &ItemName)> = removed.map(|(name, entry)| (entry.version, name)).collect();
+        if let Some(excess) = removed.len().checked_sub(REMOVED_NAMES_MAX) {
+            let oldest_kept = removed.select_nth_unstable(excess).1.0;
+            let forgotten = removed.into_iter().filter(|(version, _)| *version < oldest_kept);
+            self.apply(Vec::from_iter(forgotten.map(|(_, name)| (name.clone(), None))));
+        }
+    }
+
+    fn versions_item(&self) -> Option<&[u8]> {
+        let encode = || {
+            let mut versioned = self.entries.iter().filter(|(_, entry)| entry.version != Version::default()).peekable();
+            versioned.peek()?;
             let mut encoder = Encoder::default();
             encoder.list(versioned, |encoder, (name, entry)| {
                 name.encode(encoder);
                 entry.version.encode(encoder);
             });
-            [VERSIONS_START, &encoder.finish()].concat().into()
-        });
+            Some([VERSIONS_START, &encoder.finish()].concat().into())
+        };
+        self.versions_item.get_or_init(encode).as_deref()
     }
 
     // ---- the stored form ------------------------------------------------------------------------------------------
 
     /// Returns the stored form of each item, and then that of the versions.
     pub fn stored_forms(&self) -> impl Iterator<Item = &[u8]> {
-        let items = self.entries.values().filter_map(|entry| Some(&entry.stored.as_ref()?.bytes[..]));
-        items.chain(self.versions_item.as_deref())
+        let items = self.entries.values().filter_map(|entry| Some(entry.stored.as_ref()?.bytes()));
+        items.chain(self.versions_item())
     }
 
     /// Returns a hash of the stored forms of the items. Leaves out the versions and the temporary indexes.
     pub fn content_digest(&self) -> u64 {
         let stored = self.entries.values().filter_map(|entry| entry.stored.as_ref());
-        stored.filter(|it| !it.item.is_temporary()).fold(0, |digest, it| xxh3_64_with_seed(&it.bytes, digest))
+        stored.filter(|it| !it.item.is_temporary()).fold(0, |digest, it| xxh3_64_with_seed(it.bytes(), digest))
     }
 
     /// Returns true if the bytes begin like one of the [`Definitions::stored_forms`].
@@ -266,11 +297,9 @@ impl Definitions {
     /// has an option that this version lacks.
     #[must_use]
     pub fn load(&mut self, bytes: &[u8]) -> Option<()> {
-        self.aliases.take();
         let Some(versions) = bytes.strip_prefix(VERSIONS_START) else {
             let item = Item::decode(bytes)?;
-            let entry = self.entries.entry(item.name()).or_default();
-            *entry = Entry::new(entry.version, Some(item));
+            self.set(item.name(), self.version(&item.name()).unwrap_or_default(), Some(item));
             return Some(());
         };
         let read = |decoder: &mut Decoder<'_>| {
@@ -278,8 +307,11 @@ impl Definitions {
             Some((name, Version::decode(decoder).filter(|version| *version != Version::default())?))
         };
         let versions: Vec<_> = Decoder::read_all(versions, |decoder| decoder.list(read))?;
-        versions.into_iter().for_each(|(name, version)| self.entries.entry(name).or_default().version = version);
-        self.after_new_versions();
+        for (name, version) in versions {
+            let stored = self.entries.get(&name).and_then(|entry| entry.stored.clone());
+            self.set_entry(name, Some(Entry { version, stored }));
+        }
+        self.forget_oldest_removals();
         Some(())
     }
 }

@@ -1,67 +1,77 @@
 //! Groups of words with the same meaning. A query looks for all words of a group, so the index needs no change.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use super::{SharedMap, TextSet};
 use crate::text::{lower_letters, simplified};
 
-type Texts = BTreeSet<Vec<u8>>;
+type Sets = SharedMap<Vec<u8>, TextSet>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A clone shares the words.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Synonyms {
-    words_by_group: BTreeMap<Vec<u8>, Texts>,
-    groups_by_word: BTreeMap<Vec<u8>, Texts>,
+    words_by_group: Sets,
+    groups_by_word: Sets,
     /// The words by the form in which a query compares them. It lacks the words that have this form themselves.
-    spellings: BTreeMap<Vec<u8>, Texts>,
+    spellings: Sets,
+    pair_count: usize,
+}
+
+/// Changes the set of a key, and returns the result of `change`. Keeps no empty set.
+fn change_set(sets: &mut Sets, key: &[u8], change: impl FnOnce(&mut TextSet) -> bool) -> bool {
+    let mut set = sets.remove(key).unwrap_or_default();
+    let result = change(&mut set);
+    if !set.is_empty() {
+        sets.insert(key.to_vec(), set);
+    }
+    result
 }
 
 impl Synonyms {
     pub fn add(&mut self, group: &[u8], word: &[u8]) {
         let word = lower_letters(word);
         if let Some(form) = Some(simplified(&word)).filter(|form| *form != word) {
-            self.spellings.entry(form).or_default().insert(word.clone());
+            change_set(&mut self.spellings, &form, |words| words.insert(&word));
         }
-        self.words_by_group.entry(group.to_vec()).or_default().insert(word.clone());
-        self.groups_by_word.entry(word).or_default().insert(group.to_vec());
+        self.pair_count += usize::from(change_set(&mut self.words_by_group, group, |words| words.insert(&word)));
+        change_set(&mut self.groups_by_word, &word, |groups| groups.insert(group));
     }
 
     /// `word` must be in lower case.
     pub(super) fn remove(&mut self, group: &[u8], word: &[u8]) {
-        let remove = |sets: &mut BTreeMap<Vec<u8>, Texts>, key: &[u8], member: &[u8]| {
-            if sets.get_mut(key).is_some_and(|set| set.remove(member) && set.is_empty()) {
-                sets.remove(key);
-            }
-        };
-        remove(&mut self.words_by_group, group, word);
-        remove(&mut self.groups_by_word, word, group);
-        if !self.groups_by_word.contains_key(word) {
-            remove(&mut self.spellings, &simplified(word), word);
+        self.pair_count -= usize::from(change_set(&mut self.words_by_group, group, |words| words.remove(word)));
+        change_set(&mut self.groups_by_word, word, |groups| groups.remove(group));
+        if self.groups_by_word.get(word).is_none() {
+            change_set(&mut self.spellings, &simplified(word), |words| words.remove(word));
         }
     }
 
+    /// Returns the sum of the sizes of all groups.
+    pub fn pair_count(&self) -> usize {
+        self.pair_count
+    }
+
     /// Iterates over the pairs of a group and a word that `other` lacks.
-    pub(super) fn difference<'a>(&'a self, other: &'a Synonyms) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        static NO_WORDS: Texts = Texts::new();
-        self.groups().flat_map(|(group, words)| {
-            let others = other.words_by_group.get(group).unwrap_or(&NO_WORDS);
-            words.difference(others).map(|word| (&group[..], &word[..]))
-        })
+    pub fn difference<'a>(&'a self, other: &'a Synonyms) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        let groups = self.words_by_group.unshared(&other.words_by_group);
+        groups.flat_map(|(group, words, others)| words.difference(others).map(|word| (&group[..], &word[..])))
     }
 
     /// Iterates over the groups with their words.
-    pub fn groups(&self) -> impl Iterator<Item = (&Vec<u8>, &Texts)> {
+    pub fn groups(&self) -> impl Iterator<Item = (&Vec<u8>, &TextSet)> {
         self.words_by_group.iter()
     }
 
     /// Iterates over the words with their groups.
-    pub fn words(&self) -> impl ExactSizeIterator<Item = (&Vec<u8>, &Texts)> {
+    pub fn words(&self) -> impl ExactSizeIterator<Item = (&Vec<u8>, &TextSet)> {
         self.groups_by_word.iter()
     }
 
     /// Iterates over the other words in each group of a folded word.
     pub(crate) fn of(&self, word: &[u8]) -> impl Iterator<Item = &[u8]> {
         let form = if self.groups_by_word.is_empty() { Vec::new() } else { simplified(word) };
-        let of_spellings = self.spellings.get(&form).into_iter().flatten().map(|it| &self.groups_by_word[it]);
-        let groups = self.groups_by_word.get(&form).into_iter().chain(of_spellings).flatten();
-        groups.flat_map(|group| &self.words_by_group[group]).map(Vec::as_slice).filter(move |other| *other != word)
+        let spellings = self.spellings.get(&form).into_iter().flat_map(TextSet::iter);
+        let of_spellings = spellings.filter_map(|spelling| self.groups_by_word.get(spelling));
+        let groups = self.groups_by_word.get(&form).into_iter().chain(of_spellings).flat_map(TextSet::iter);
+        let words = groups.filter_map(|group| self.words_by_group.get(group)).flat_map(TextSet::iter);
+        words.map(Vec::as_slice).filter(move |other| *other != word)
     }
 }

@@ -7,7 +7,7 @@ use cairn_search::{Decoder, Definitions, ItemName, Version};
 use super::messages::{Question, ShardAnswer, Subject};
 use crate::acl::selector::{READ, WRITE};
 use crate::base::clock;
-use crate::commands::catalog::{include_catalog, merge_indexes};
+use crate::commands::catalog::merge_indexes;
 use crate::commands::search::call::{Call, Deadline, Runner, run_in_role};
 use crate::commands::search::define::Keys;
 use crate::commands::search::info::State;
@@ -79,8 +79,8 @@ pub fn shard_commit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(OTHER_CHANGE);
     }
     merge(cx, args, &definitions)?;
-    // If the change also removes keys, it is not committed yet.
-    if cx.keyspace.pending_effects.includes_catalog() {
+    // The coordinator counts this node toward its majority. An earlier MERGE may have brought the result without a sync.
+    if !definitions.is_empty() {
         effects::propagate_durably(cx)?;
     }
     cx.reply.bulk(b"");
@@ -105,7 +105,6 @@ fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandR
             && !cx.session.has_final_writes()
         {
             purged.extend(prepare_removal(cx, args, (&live.name, Keys::Expire), last_id)?);
-            include_catalog(cx);
         }
     }
     protect_kept_keys(cx, newer.changes().map(|(name, _)| name), &purged);

@@ -146,14 +146,6 @@ impl ReplicationStream {
         self.change(|state| state.with_writer(|writer| writer.set_write_defaults(words)));
     }
 
-    /// Stores the digest of the catalog, if the stream is stored.
-    pub fn store_catalog(&self, digest: impl FnOnce() -> u64) {
-        if self.is_stored() {
-            let digest = digest();
-            self.change(|state| state.with_writer(|writer| writer.set_catalog_digest(digest)));
-        }
-    }
-
     /// Adds these features to the header of the stored stream. See [`replication::NewerWrites`].
     #[cold]
     pub fn store_features(&self, features: u64) {

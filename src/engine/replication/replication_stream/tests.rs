@@ -38,7 +38,7 @@ fn store(stream: &ReplicationStream, disk: &SimulatedDisk, blocks: u32) -> Arc<S
 
 /// Returns the stream that a start finds after a kill now. The log has no records.
 fn after_kill(disk: &SimulatedDisk) -> ResumedStream {
-    let log = LoadedLog { sequences: &[0; SLOT_COUNT], has_refused_slots: false, catalog_digest: 0, boot_id: &[1] };
+    let log = LoadedLog { sequences: &[0; SLOT_COUNT], has_refused_slots: false, migrated_sequence: 0, boot_id: &[1] };
     resume::resume(&StoredStream::read(disk).unwrap().unwrap(), log).unwrap()
 }
 

@@ -14,7 +14,6 @@ use crate::log::fsync::FsyncPolicy;
 use crate::log::record::{self, Record};
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 use crate::log::transaction::{SlotChange, TransactionBuffer};
-use crate::persistence::catalog;
 use crate::persistence::log_directory::LockedDirectory;
 use crate::persistence::log_store::{LogOptions, LogSizes};
 use crate::replication::history::{History, StreamPoint};
@@ -87,7 +86,6 @@ fn open_log(engine: &Arc<Engine>, disk: &SimulatedDisk) -> LogStore {
         refuse_truncated: false,
         sizes,
     };
-    catalog::load_if_new(engine, &directory).unwrap();
     let log = LogStore::open(&directory, engine, &options).unwrap();
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
     engine.resume_replication(disk);
