@@ -77,7 +77,7 @@ section "Network" {
     /// Seconds after which TCP keepalive probes are sent to a silent client. They detect broken connections. 0 means no
     /// probes.
     tcp_keepalive: u32 = 300, "tcp-keepalive", Integer(0, INT_MAX), [MUTABLE], Supported;
-    /// Local address for the connection to the primary. Empty means that the system chooses it.
+    /// Local address for replication, the cluster and MIGRATE. Empty means that the system chooses it.
     bind_source_addr: String = unset(), "bind-source-addr", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET],
         Supported;
     /// Mark of the listening sockets for packet filters and routing rules. 0 means none.

@@ -10,11 +10,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
+use super::client::set_socket_options;
 use super::socket::AcceptedSocket;
 use super::worker::{ConnectionKind, NewConnection, WorkerHandle};
 use crate::acl::user::SharedUser;
@@ -270,7 +271,7 @@ impl Acceptor {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = Peer::Tcp { peer, local: stream.local_addr().unwrap_or(peer) };
-                    self.set_options(&SockRef::from(&stream));
+                    set_socket_options(&SockRef::from(&stream), self.engine.config.load().tcp_keepalive);
                     if transport == Transport::Tls {
                         tokio::spawn(self.clone().admit_after_handshake(stream, peer));
                         continue;
@@ -313,18 +314,6 @@ impl Acceptor {
                 },
                 Err(error) => pause_after(error).await,
             }
-        }
-    }
-
-    fn set_options(&self, socket: &SockRef<'_>) {
-        let config = self.engine.config.load();
-        // Ignore errors: the connection also works without these options.
-        let _ = socket.set_tcp_nodelay(true);
-        if config.tcp_keepalive > 0 {
-            let idle = Duration::from_secs(u64::from(config.tcp_keepalive));
-            let interval = Duration::from_secs(u64::from((config.tcp_keepalive / 3).max(1)));
-            let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
-            let _ = socket.set_tcp_keepalive(&keepalive);
         }
     }
 
@@ -399,7 +388,7 @@ impl Acceptor {
     /// already read. The limit `maxclients` does not apply. Closes the connection if `generation` is no longer current.
     pub fn admit_primary(&self, generation: u64, stream: BlockingStream, first_bytes: Vec<u8>) -> io::Result<()> {
         let peer = Peer::Tcp { peer: stream.socket.peer_addr()?, local: stream.socket.local_addr()? };
-        self.set_options(&SockRef::from(&stream.socket));
+        set_socket_options(&SockRef::from(&stream.socket), self.engine.config.load().tcp_keepalive);
         let socket = AcceptedSocket::Tcp(stream);
         let handle = self.new_client_handle(&socket, peer);
         handle.become_link(ClientKind::Primary);

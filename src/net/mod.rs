@@ -7,6 +7,7 @@
 //! A connection stays on one worker until it closes. The worker that reads a command also runs it.
 
 pub mod barrier;
+pub mod client;
 pub mod connection;
 pub mod links;
 pub mod listener;

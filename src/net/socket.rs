@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
+use tokio::net::{UnixStream, tcp, unix};
 
 use crate::engine::clients::mailbox::SocketWriter;
 use crate::tls::{AsyncStream, BlockingStream, Stream};
@@ -33,16 +32,6 @@ impl SocketWriter for unix::OwnedWriteHalf {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         unix::OwnedWriteHalf::try_write(self, bytes)
     }
-}
-
-/// Connects to a server. `source` is the value of the directive `bind-source-addr`, and may be empty.
-pub async fn connect_from(source: &str, address: SocketAddr) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if !source.is_empty() {
-        let source: IpAddr = source.parse().map_err(io::Error::other)?;
-        socket.bind(SocketAddr::new(source, 0))?;
-    }
-    socket.connect(address).await
 }
 
 /// An accepted socket that is not yet registered with the runtime of its worker.

@@ -72,6 +72,12 @@ pub fn write_command(to: &mut Vec<u8>, words: &[impl AsRef<[u8]>]) {
     words.iter().for_each(|word| writer.bulk(word.as_ref()));
 }
 
+pub fn encode_command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write_command(&mut bytes, words);
+    bytes
+}
+
 /// Returns true if there is memory for a reply of this many bytes.
 pub type ReplyFits = fn(usize) -> bool;
 

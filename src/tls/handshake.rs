@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use super::records::{RECORD_BYTES, Records};
 use super::session::{Session, library_error, protocol_error};
-use super::stream::{AsyncStream, BlockingStream, ReadWith, Stream, WriteWith};
+use super::stream::{AsyncStream, ReadWith, Stream, WriteWith};
 use super::{certificate, library};
 
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,30 +52,12 @@ pub struct TlsConnector(pub(super) Option<SslContext>);
 impl TlsConnector {
     /// If `host` is a name, the server gets it. The certificate of the server need not contain it. The caller limits the time.
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<AsyncStream> {
-        match self.begin(host)? {
-            Some(handshake) => handshake.run(socket).await,
-            None => Ok(Stream::plain(socket)),
-        }
-    }
-
-    /// Like [`TlsConnector::connect`]. The timeouts of the socket apply.
-    pub fn connect_blocking(&self, host: &str, socket: std::net::TcpStream) -> io::Result<BlockingStream> {
-        let Some(mut handshake) = self.begin(host)? else { return Ok(Stream::plain(socket)) };
-        match handshake.advance(&mut &socket, &mut &socket) {
-            Ok(None) => Ok(Stream::with_session(socket, handshake.finish()?)),
-            Ok(Some(_)) => Err(io::Error::new(ErrorKind::TimedOut, "no answer to the TLS handshake")),
-            Err(error) if error.raw_os_error().is_some() => Err(io::Error::new(error.kind(), format!("TLS: {error}"))),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn begin(&self, host: &str) -> io::Result<Option<Handshake>> {
-        let Some(context) = &self.0 else { return Ok(None) };
+        let Some(context) = &self.0 else { return Ok(Stream::plain(socket)) };
         let mut ssl = Ssl::new(context)?;
         if let Some(name) = server_name(host) {
             ssl.set_hostname(name)?;
         }
-        Handshake::of_client(ssl).map(Some)
+        Handshake::of_client(ssl)?.run(socket).await
     }
 }
 

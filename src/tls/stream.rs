@@ -123,10 +123,6 @@ impl BlockingStream {
         Ok(Stream { socket: tokio::net::TcpStream::from_std(self.socket)?, session: self.session })
     }
 
-    pub fn try_clone(&self) -> io::Result<BlockingStream> {
-        Ok(self.with_socket(self.socket.try_clone()?))
-    }
-
     /// Sends a short message that the caller does not repeat after an error.
     pub fn write_once(&self, message: &[u8]) -> io::Result<()> {
         match &self.session {

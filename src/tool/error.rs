@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use crate::net::client::Fault;
 use crate::persistence::offline_log::OfflineLogError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,19 @@ pub enum ToolError {
 impl ToolError {
     pub fn connection(address: &str, error: &io::Error) -> ToolError {
         ToolError::Connection { address: address.into(), kind: error.kind(), text: error.to_string() }
+    }
+
+    pub fn of_fault(address: &str, fault: impl Into<Fault>) -> ToolError {
+        match fault.into() {
+            Fault::Read(error) if error.kind() == io::ErrorKind::TimedOut => {
+                format!("{address} does not answer").into()
+            }
+            Fault::Connect(error) | Fault::Write(error) | Fault::Read(error) => ToolError::connection(address, &error),
+            Fault::ExpectsTls => format!("{address} expects TLS. See the option --tls").into(),
+            Fault::ExpectsHttp => ToolError::PagePort { address: address.into() },
+            Fault::Refused(text) => ToolError::Reply { address: address.into(), text },
+            fault @ (Fault::Closed | Fault::Invalid | Fault::TooLarge) => format!("{address}: {fault}").into(),
+        }
     }
 
     pub fn file(path: &Path, reason: impl fmt::Display) -> ToolError {

@@ -1,9 +1,7 @@
 //! Reads the replies that both the metrics and the page need. An error reply counts as an empty one.
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use crate::metrics::histogram::reported_bound_us;
-use crate::tool::cluster::client::Client;
+use crate::resp::Reply;
 
 /// Number of latency buckets. The last one ends at about one second.
 pub(super) const BUCKET_COUNT: usize = 21;
@@ -21,8 +19,8 @@ pub(super) fn item<'t>(text: &'t str, separator: char, name: &str) -> &'t str {
     text.split(separator).find_map(|item| item.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
-pub(super) fn entry_number(map: &OwnedFrame, name: &str) -> i64 {
-    Client::entry(map, name).and_then(Client::integer).unwrap_or(0)
+pub(super) fn entry_number(map: &Reply, name: &str) -> i64 {
+    map.entry(name).and_then(Reply::integer).unwrap_or(0)
 }
 
 /// `command` is a full name, such as `client|list`.
@@ -42,20 +40,20 @@ pub(super) struct CommandHistogram<'r> {
 }
 
 /// Reads a reply to LATENCY HISTOGRAM. Adds the buckets that the reply leaves out, so that histograms can be summed.
-pub(super) fn histograms(reply: &OwnedFrame) -> impl Iterator<Item = CommandHistogram<'_>> {
-    Client::items(reply).chunks_exact(2).filter_map(|entry| {
-        let buckets = Client::items(Client::entry(&entry[1], "histogram_usec")?);
+pub(super) fn histograms(reply: &Reply) -> impl Iterator<Item = CommandHistogram<'_>> {
+    reply.items().chunks_exact(2).filter_map(|entry| {
+        let buckets = entry[1].entry("histogram_usec")?.items();
         let counts = bucket_bounds_us().map(|bound| {
-            let last = buckets.chunks_exact(2).rfind(|bucket| Client::integer(&bucket[0]) <= Some(bound as i64));
-            last.and_then(|bucket| Client::integer(&bucket[1])).unwrap_or(0)
+            let last = buckets.chunks_exact(2).rfind(|bucket| bucket[0].integer() <= Some(bound as i64));
+            last.and_then(|bucket| bucket[1].integer()).unwrap_or(0)
         });
         Some(CommandHistogram { command: entry[0].as_str()?, calls: entry_number(&entry[1], "calls"), counts })
     })
 }
 
 /// Returns the outcome of an entry of CLUSTER GETSLOTMIGRATIONS, or `running`.
-pub(super) fn move_outcome(entry: &OwnedFrame) -> &'static str {
-    let state = Client::entry_text(entry, "state");
+pub(super) fn move_outcome(entry: &Reply) -> &'static str {
+    let state = entry.entry_text("state");
     MOVE_OUTCOMES.into_iter().find(|outcome| *outcome == state).unwrap_or("running")
 }
 

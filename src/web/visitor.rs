@@ -86,7 +86,7 @@ impl HttpPeer {
         if !is_known {
             return Err(HttpError::NoLogin);
         }
-        let mut client = Client::in_process(&address, stream).map_err(failed)?;
+        let mut client = Client::in_process(&address, stream)?;
         if let Some((user, password)) = &login {
             client.run(&["AUTH", user, password])?;
         }

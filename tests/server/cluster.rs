@@ -127,6 +127,21 @@ fn a_primary_hands_over_when_it_is_stopped() {
 }
 
 #[test]
+fn the_handover_to_a_redis_replica_comes_from_bind_source_addr() {
+    // Redis 7.0 takes only 127.0.0.1 for a local address.
+    let mut nodes = start_cluster_with("ccrr", 2, &["--protected-mode", "no"]);
+    // The replica notes the address of a refused command.
+    assert_eq!(nodes[2].run("ACL SETUSER default -cluster|failover"), Reply::ok());
+    wait_until("the primary knows its replica", || {
+        nodes[0].run(&format!("CLUSTER REPLICAS {}", nodes[0].id())).items().len() == 1
+    });
+    assert_eq!(nodes[0].run("CONFIG SET bind-source-addr 127.0.0.2"), Reply::ok());
+    nodes[0].server.terminate();
+    let refusals = nodes[2].server.client().command_bytes(&["ACL", "LOG"]).escape_ascii().to_string();
+    assert!(refusals.contains(" addr=127.0.0.2:"), "{refusals}\n{}", nodes[0].server.log());
+}
+
+#[test]
 fn a_cluster_that_was_stopped_as_a_whole_starts_again() {
     let mut nodes = start_cluster("ccc", 3);
     for at in 0..100 {

@@ -265,6 +265,15 @@ fn the_connection_is_reused_and_replaced_after_it_was_closed() {
 }
 
 #[test]
+fn the_connection_comes_from_bind_source_addr() {
+    let (source, target) = (Server::start_with(&["--bind-source-addr", "127.0.0.2"]), FakeTarget::start());
+    let mut here = source.client();
+    here.run("SET a 1");
+    here.send_line(&format!("MIGRATE 127.0.0.1 {} a 0 2000", target.port()));
+    assert_eq!(target.accept().get_ref().peer_addr().unwrap().ip().to_string(), "127.0.0.2");
+}
+
+#[test]
 fn a_key_that_is_named_twice_is_handled_as_in_redis() {
     let target = Server::start();
     let (mut there, port) = (target.client(), target.port());

@@ -1,26 +1,12 @@
 //! SHA-1, which identifies Lua scripts and compares values. It is not used for security.
 
-use std::io::{self, BufRead};
-
-use sha1::{Digest, Sha1};
+pub use sha1::{Digest, Sha1};
 
 pub const DIGEST_BYTES: usize = 20;
 
 /// Returns the digest as 40 lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     to_hex(&digest(bytes))
-}
-
-/// Like [`hex`], for all bytes of `source`.
-pub fn hex_of_stream(mut source: impl BufRead) -> io::Result<String> {
-    let mut hasher = Sha1::new();
-    loop {
-        let count = source.fill_buf().inspect(|bytes| hasher.update(bytes))?.len();
-        if count == 0 {
-            return Ok(to_hex(&hasher.finalize().into()));
-        }
-        source.consume(count);
-    }
 }
 
 pub fn to_hex(digest: &[u8; DIGEST_BYTES]) -> String {

@@ -15,7 +15,7 @@ use crate::cluster::ports::ClientAddress;
 use crate::cluster::{ClusterState, NodeId, Topology};
 use crate::engine::Engine;
 use crate::engine::pool::{Pool, Pools};
-use crate::resp::{ErrorClass, ReplyError, write_command};
+use crate::resp::{ErrorClass, ReplyError, encode_command};
 
 /// Limit for the commands that wait for the same shards at the same time. Further ones wait for a thread.
 const COORDINATORS_MAX: usize = 64;
@@ -115,8 +115,6 @@ impl Engine {
         else {
             return Box::new(move |_| Err(ShardError::Unavailable(format!("The node {} is unknown", node.as_str()))));
         };
-        let mut command = Vec::new();
-        write_command(&mut command, &[&[&b"FT._SHARD"[..]], arguments].concat());
-        links.send(self, &node.peer_address, command)
+        links.send(self, &node.peer_address, encode_command(&[&[&b"FT._SHARD"[..]], arguments].concat()))
     }
 }

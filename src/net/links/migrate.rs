@@ -11,15 +11,13 @@
 //! request is sent once more on a new connection.
 
 use std::collections::HashMap;
-use std::io;
+use std::io::ErrorKind;
+use std::mem::take;
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::base::clock::{self, Ticks};
 use crate::base::number::DecimalText;
@@ -30,15 +28,14 @@ use crate::engine::cluster::migration::{
     Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigrateTransport, MigratedKey,
 };
 use crate::engine::locks::lock_timeout;
+use crate::net::client::{ClientError, Connection, Dialer, Fault, block_on};
 use crate::net::worker::with_executor;
-use crate::resp::write_command;
+use crate::resp::{Reply, ReplyLimits, write_command};
 use crate::tls::{AsyncStream, BlockingStream};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Size of one write to the socket. The timeout of the request applies to each write.
+/// Commands are collected up to this size before they are sent.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Maximum length of a reply. The commands that are sent here have short replies.
-const LINE_BYTES_MAX: u64 = 1024;
 
 /// The step that failed, as in the error texts of Redis.
 const CONNECTING: &str = "connecting to the client";
@@ -53,16 +50,10 @@ struct TargetAddress {
     credentials: Option<Credentials>,
 }
 
-/// A connection to a target server.
-struct TargetConnection {
-    stream: BufReader<AsyncStream>,
-    /// The selected database, or `None` if it is not known.
-    db: Option<i64>,
-}
-
 /// A connection that is kept for the next request. It is not registered with a runtime.
 struct IdleConnection {
     stream: BlockingStream,
+    /// The selected database, or `None` if it is not known.
     db: Option<i64>,
     idle_since: Ticks,
 }
@@ -73,13 +64,6 @@ pub struct MigrateClient {
     /// The engine owns this client.
     engine: Weak<Engine>,
     idle: Arc<Mutex<HashMap<TargetAddress, IdleConnection>>>,
-}
-
-/// Why a transfer failed.
-struct TransferError {
-    /// True if the target did not answer in time, false if the socket failed.
-    is_timeout: bool,
-    step: &'static str,
 }
 
 fn error_result(step: &str) -> MigrateResult {
@@ -104,9 +88,8 @@ impl MigrateTransport for MigrateClient {
     }
 
     fn send_blocking(&self, request: &MigrateRequest) -> MigrateResult {
-        let runtime = || tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-        let work = || runtime().map(|runtime| runtime.block_on(self.migrate(request)));
-        // A runtime cannot run inside another runtime. So the runtime for this request needs its own thread.
+        let work = || block_on(async { Ok::<_, ClientError>(self.migrate(request).await) });
+        // A runtime cannot run inside another runtime. So this request needs its own thread.
         let done = std::thread::scope(|scope| scope.spawn(work).join());
         done.ok().and_then(Result::ok).unwrap_or_else(|| error_result(CONNECTING))
     }
@@ -134,63 +117,63 @@ impl MigrateClient {
         };
         let mut may_retry = true;
         loop {
-            let mut connection = match self.connect(&address, request.timeout).await {
-                Ok(connection) => connection,
+            let (mut connection, db) = match self.connect(&address, request.timeout).await {
+                Ok((stream, db)) => (Connection::new(stream, request.timeout), db),
                 Err(failed_step) => return error_result(failed_step),
             };
             let mut result = MigrateResult::default();
-            match connection.transfer(request, &mut result).await {
+            match transfer(&mut connection, db, request, &mut result).await {
                 Ok(()) => {
-                    connection.db = result.error.is_none().then_some(request.db);
-                    self.keep_idle(address, connection);
+                    self.keep_idle(address, connection, result.error.is_none().then_some(request.db));
                     return result;
                 }
-                Err(error)
-                    if may_retry && !error.is_timeout && result.accepted.is_empty() && result.error.is_none() =>
+                Err(fault)
+                    if may_retry && !fault.is_timeout() && result.accepted.is_empty() && result.error.is_none() =>
                 {
                     may_retry = false;
                 }
-                Err(error) => {
-                    result.error = result.error.or(error_result(error.step).error);
+                Err(fault) => {
+                    let step = if matches!(fault, Fault::Write(_)) { WRITING } else { READING };
+                    result.error = result.error.or(error_result(step).error);
                     return result;
                 }
             }
         }
     }
 
-    /// Returns an idle connection, or opens a new one. The error is the step that failed.
-    async fn connect(&self, address: &TargetAddress, max_wait: Duration) -> Result<TargetConnection, &'static str> {
+    /// Returns an idle connection and its database, or opens a new one. The error is the step that failed.
+    async fn connect(
+        &self,
+        address: &TargetAddress,
+        max_wait: Duration,
+    ) -> Result<(AsyncStream, Option<i64>), &'static str> {
         let engine = self.engine.upgrade().ok_or(CONNECTING)?;
         let (idle, has_tls) = (self.idle.lock().remove(address), engine.config.load().tls_cluster);
         if let Some(kept) = idle.filter(|kept| kept.stream.has_tls() == has_tls) {
-            let stream = kept.stream.into_async().map_err(|_| CONNECTING)?;
-            return Ok(TargetConnection { stream: BufReader::new(stream), db: kept.db });
+            return Ok((kept.stream.into_async().map_err(|_| CONNECTING)?, kept.db));
         }
         let host = std::str::from_utf8(&address.host).map_err(|_| CONNECTING)?;
         // If the port is invalid, use port 0, so that connecting fails.
         let port = std::str::from_utf8(&address.port).ok().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
-        let connecting = TcpStream::connect((host, port));
-        let connected = timeout(max_wait, connecting).await.map_err(|_| CONNECTING)?;
-        // Redis notices a refused connection only when it writes, so this error has the text of a write error.
-        let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        let stream = connected.map_err(|error| if is_refused(error) { WRITING } else { CONNECTING })?;
-        if open_files::is_protected(stream.as_raw_fd()) {
-            return Err(CONNECTING);
-        }
-        stream.set_nodelay(true).map_err(|_| CONNECTING)?;
-        let handshake = async { engine.tls.connector(has_tls)?.connect(host, stream).await };
-        let stream = timeout(max_wait, handshake).await.map_err(|_| CONNECTING)?.map_err(|error| {
+        let dialer = Dialer::of_server(&engine, has_tls, max_wait).map_err(|_| CONNECTING)?;
+        let socket = match dialer.open_socket(host, port).await {
+            Ok(socket) if !open_files::is_protected(socket.as_raw_fd()) => socket,
+            // Redis notices a refused connection only when it writes, so this error has the text of a write error.
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Err(WRITING),
+            Ok(_) | Err(_) => return Err(CONNECTING),
+        };
+        let stream = dialer.start_tls(host, socket).await.map_err(|error| {
             tracing::warn!("MIGRATE cannot connect to {host}:{port}: {error}");
             CONNECTING
         })?;
-        Ok(TargetConnection { stream: BufReader::new(stream), db: None })
+        Ok((stream, None))
     }
 
     /// Keeps the connection for the next request. Closes it if there is input that was not expected.
-    fn keep_idle(&self, address: TargetAddress, connection: TargetConnection) {
-        let has_no_input = connection.stream.buffer().is_empty() && !connection.stream.get_ref().has_buffered_input();
-        if let Ok(stream) = connection.stream.into_inner().into_blocking()
-            && has_no_input
+    fn keep_idle(&self, address: TargetAddress, connection: Connection, db: Option<i64>) {
+        if let Ok((stream, input)) = connection.take_over()
+            && input.is_empty()
+            && !stream.has_buffered_input()
         {
             let mut idle = self.idle.lock();
             if idle.len() >= open_files::MIGRATE_CONNECTIONS
@@ -198,79 +181,61 @@ impl MigrateClient {
             {
                 idle.remove(&any);
             }
-            idle.insert(address, IdleConnection { stream, db: connection.db, idle_since: clock::ticks() });
+            idle.insert(address, IdleConnection { stream, db, idle_since: clock::ticks() });
         }
     }
 }
 
-impl TargetConnection {
-    /// Sends the keys and reads the reply for each key. If the transfer fails, `result` has the replies that came
-    /// before the failure.
-    async fn transfer(&mut self, request: &MigrateRequest, result: &mut MigrateResult) -> Result<(), TransferError> {
-        let max_wait = request.timeout;
-        let mut output = Vec::new();
-        if let Some(credentials) = &request.credentials {
-            let words = [Some(&b"AUTH"[..]), credentials.user.as_deref(), Some(&credentials.password)];
-            write_command(&mut output, &words.into_iter().flatten().collect::<Vec<_>>());
-        }
-        let mut pending_replies = usize::from(request.credentials.is_some());
-        if self.db != Some(request.db) {
-            write_command(&mut output, &[b"SELECT", DecimalText::new(request.db).as_bytes()]);
-            self.send(&mut output, max_wait).await?;
-            // Wait for the replies to AUTH and SELECT before sending keys. Otherwise keys could get into the wrong
-            // database.
-            for _ in 0..=std::mem::take(&mut pending_replies) {
-                self.read_reply(max_wait, result).await?;
-            }
-            if result.error.is_some() {
-                return Ok(());
-            }
-        }
-        for migrated_key in &request.keys {
-            push_restore(&mut output, migrated_key, request);
-            if output.len() >= CHUNK_BYTES {
-                self.send(&mut output, max_wait).await?;
-            }
-        }
-        self.send(&mut output, max_wait).await?;
-        for _ in 0..pending_replies {
-            self.read_reply(max_wait, result).await?;
-        }
-        let is_authenticated = result.error.is_none();
-        for _ in &request.keys {
-            let is_accepted = self.read_reply(max_wait, result).await?;
-            result.accepted.push(is_accepted && is_authenticated);
-        }
-        Ok(())
+/// Sends the keys and reads the reply for each key. If the transfer fails, `result` has the replies that came
+/// before the failure.
+async fn transfer(
+    target: &mut Connection,
+    db: Option<i64>,
+    request: &MigrateRequest,
+    result: &mut MigrateResult,
+) -> Result<(), Fault> {
+    let mut output = Vec::new();
+    if let Some(credentials) = &request.credentials {
+        let words = [Some(&b"AUTH"[..]), credentials.user.as_deref(), Some(&credentials.password)];
+        write_command(&mut output, &words.into_iter().flatten().collect::<Vec<_>>());
     }
+    let mut pending_replies = usize::from(request.credentials.is_some());
+    if db != Some(request.db) {
+        write_command(&mut output, &[b"SELECT", DecimalText::new(request.db).as_bytes()]);
+        target.send(&take(&mut output)).await?;
+        // Wait for the replies to AUTH and SELECT before sending keys. Otherwise keys could get into the wrong
+        // database.
+        for _ in 0..=take(&mut pending_replies) {
+            read_reply(target, result).await?;
+        }
+        if result.error.is_some() {
+            return Ok(());
+        }
+    }
+    for migrated_key in &request.keys {
+        push_restore(&mut output, migrated_key, request);
+        if output.len() >= CHUNK_BYTES {
+            target.send(&take(&mut output)).await?;
+        }
+    }
+    target.send(&take(&mut output)).await?;
+    for _ in 0..pending_replies {
+        read_reply(target, result).await?;
+    }
+    let is_authenticated = result.error.is_none();
+    for _ in &request.keys {
+        let is_accepted = read_reply(target, result).await?;
+        result.accepted.push(is_accepted && is_authenticated);
+    }
+    Ok(())
+}
 
-    /// Sends `output` and clears it.
-    async fn send(&mut self, output: &mut Vec<u8>, max_wait: Duration) -> Result<(), TransferError> {
-        for chunk in output.chunks(CHUNK_BYTES) {
-            let sent = timeout(max_wait, self.stream.write_all(chunk)).await;
-            if !matches!(sent, Ok(Ok(()))) {
-                return Err(TransferError { is_timeout: sent.is_err(), step: WRITING });
-            }
-        }
-        output.clear();
-        Ok(())
-    }
-
-    /// Reads one reply. Returns false if the reply is an error. `result` keeps the first error.
-    async fn read_reply(&mut self, max_wait: Duration, result: &mut MigrateResult) -> Result<bool, TransferError> {
-        let mut line = Vec::new();
-        let mut limited = (&mut self.stream).take(LINE_BYTES_MAX);
-        let outcome = timeout(max_wait, limited.read_until(b'\n', &mut line)).await;
-        if !line.ends_with(b"\n") {
-            return Err(TransferError { is_timeout: outcome.is_err(), step: READING });
-        }
-        let Some(error) = line.strip_prefix(b"-") else { return Ok(true) };
-        if result.error.is_none() {
-            let error = String::from_utf8_lossy(error.trim_ascii_end());
-            result.error = Some(format!("ERR Target instance replied with error: {error}"));
-        }
-        Ok(false)
-    }
+/// Reads one reply. Returns false if the reply is an error. `result` keeps the first error.
+async fn read_reply(target: &mut Connection, result: &mut MigrateResult) -> Result<bool, ClientError> {
+    let Reply::Error(text) = target.read_reply(ReplyLimits::LINE).await? else { return Ok(true) };
+    let text = String::from_utf8_lossy(text.trim_ascii_end());
+    result.error.get_or_insert_with(|| format!("ERR Target instance replied with error: {text}"));
+    Ok(false)
 }
 
 /// Longest TTL that MIGRATE sends. Redis 8.8 and Valkey 9.1 delete a key if the sum of its TTL and their time overflows.

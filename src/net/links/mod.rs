@@ -3,6 +3,5 @@
 pub mod bus;
 pub mod migrate;
 mod moves;
-pub(super) mod own_password;
-mod peer;
+pub(super) mod peer;
 mod shard_links;

@@ -1,127 +1,120 @@
-//! Opens a blocking connection to the client port of another node, as the replication user.
+//! Connects to the client port of another node, and logs in as the replication user.
+//!
+//! Without `masteruser` and `masterauth`, a node logs in to the other nodes of its cluster with its own `requirepass`.
+//! The operator has not chosen this password for other servers. So a server gets it only if it asks for a password, and if
+//! a node with its address then answers on the bus.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::io;
 use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
+use tokio::time::sleep;
 
-use super::own_password::{self, OwnPassword};
-use crate::base::number::parse_u64;
 use crate::cluster::node::NodeAddress;
-use crate::config::Config;
 use crate::engine::Engine;
+use crate::net::client::{ClientError, Connection, Fault, block_on, within};
 use crate::replication::primary::timeout_ms;
-use crate::replication::replica::auth_words;
-use crate::resp::write_command;
-use crate::tls::{self, BlockingStream, TlsConnector};
+use crate::resp::{Reply, ReplyLimits};
 
-/// Maximum length of a reply.
-const LINE_BYTES_MAX: u64 = 4096;
+/// Limit for the wait for the answer on the bus.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+const ANSWER_POLL: Duration = Duration::from_millis(2);
 /// Limits for the reply to CLUSTER NODES.
-const NODES_BYTES_MAX: u64 = 16 << 20;
+const NODES_LIMITS: ReplyLimits = ReplyLimits::uncut(16 << 20, 1);
 const NODES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connects, logs in and sends `command`. Fails if the reply is an error. Reads from the returned socket
-/// time out after `repl-timeout`.
-pub(super) fn connect(engine: &Engine, address: &NodeAddress, command: &[u8]) -> io::Result<BufReader<BlockingStream>> {
-    let mut socket = log_in(engine, address, Duration::from_millis(timeout_ms(&engine.config.load())))?;
-    call(&mut socket, command).map(|()| socket)
-}
+/// The host and the port.
+type Address<'a> = (&'a str, u16);
 
-/// Returns the reply of a node to CLUSTER NODES. The error is `PermissionDenied` if another attempt would not help.
-pub(super) fn read_nodes(engine: &Engine, address: &NodeAddress) -> io::Result<String> {
-    let (mut socket, mut command) = (log_in(engine, address, NODES_TIMEOUT)?, Vec::new());
-    write_command(&mut command, &["CLUSTER", "NODES"]);
-    socket.get_mut().write_all(&command)?;
-    let line = read_line(&mut socket)?;
-    let length = line.strip_prefix(b"$").and_then(parse_u64).filter(|length| *length <= NODES_BYTES_MAX);
-    let mut text = vec![0; length.ok_or_else(|| unexpected_reply(&line))? as usize];
-    socket.read_exact(&mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-pub(super) fn log_in(
+/// Connects, and logs in if that needs the password of this node. The caller sends `masterauth`.
+pub(in crate::net) async fn open(
     engine: &Engine,
-    address: &NodeAddress,
+    to: Address<'_>,
     timeout: Duration,
-) -> io::Result<BufReader<BlockingStream>> {
-    let failed = |error| io::Error::other(format!("Unable to connect to {}:{}: {error}", address.ip, address.port));
+) -> Result<Connection, ClientError> {
     let config = engine.config.load();
-    let connector = engine.tls.connector(config.tls_replication)?;
-    let mut socket = BufReader::new(open(&config, &connector, address, timeout).map_err(failed)?);
-    if let Some(words) = auth_words(&config.masteruser, &config.masterauth) {
-        let mut auth = Vec::new();
-        write_command(&mut auth, &words);
-        call(&mut socket, &auth)?;
-    } else if let Some(password) = OwnPassword::of(engine) {
-        log_in_with(password, engine, address, &mut socket)?;
+    let mut connection = Connection::open(engine, to, config.tls_replication, timeout).await?;
+    let has_other_login = !config.masterauth.is_empty() || !config.masteruser.is_empty();
+    if !engine.cluster.is_enabled() || has_other_login || config.requirepass.is_empty() {
+        return Ok(connection);
     }
-    Ok(socket)
+    let reply =
+        connection.call(&["PING"], ReplyLimits::LINE).await.map_err(|error| ClientError::NotSent(error.into()))?;
+    if reply.error().is_some_and(|text| text.starts_with("NOAUTH"))
+        && let Some(ping_ms) = engine.administer_cluster(|state| state.ping_node_at(to.0, to.1))
+    {
+        let answer = async {
+            while engine.cluster.read(|state| state.has_answered_at(ping_ms, to.0, to.1)) != Some(true) {
+                sleep(ANSWER_POLL).await;
+            }
+        };
+        let reason = "It wants a password, but no node with its address answers on the cluster bus";
+        within(ANSWER_TIME, reason, answer).await.map_err(|_| ClientError::not_connected(io::Error::other(reason)))?;
+        connection.log_in(None, config.requirepass.as_bytes()).await?;
+    }
+    Ok(connection)
 }
 
-fn log_in_with(
-    password: OwnPassword,
-    engine: &Engine,
-    address: &NodeAddress,
-    socket: &mut BufReader<BlockingStream>,
-) -> io::Result<()> {
-    socket.get_mut().write_all(own_password::PROBE)?;
-    let reply = read_line(socket)?;
-    if reply.is_empty() || tls::is_alert(&reply) {
-        return Err(unexpected_reply(&reply));
-    }
-    let Some(login) = password.begin_login(engine, (&address.ip, address.port), &reply) else { return Ok(()) };
-    loop {
-        match login.poll()? {
-            Some(command) => return call(socket, command),
-            None => std::thread::sleep(own_password::POLL),
-        }
-    }
+/// Returns the text for a fault of [`open`].
+pub(in crate::net) fn explain_opening(fault: &Fault) -> String {
+    let Fault::Refused(text) = fault else { return fault.to_string() };
+    format!("It refuses the requirepass of this node, so set masterauth: -{}", text.as_bytes().escape_ascii())
 }
 
-fn open(
-    config: &Config,
-    connector: &TlsConnector,
-    address: &NodeAddress,
-    timeout: Duration,
-) -> io::Result<BlockingStream> {
-    let parse = |text: &str| text.parse::<IpAddr>().map_err(io::Error::other);
-    let address = SocketAddr::new(parse(&address.ip)?, address.port);
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    if !config.bind_source_addr.is_empty() {
-        socket.bind(&SocketAddr::new(parse(&config.bind_source_addr)?, 0).into())?;
-    }
-    socket.connect_timeout(&address.into(), timeout)?;
-    socket.set_tcp_nodelay(true)?;
-    socket.set_read_timeout(Some(timeout))?;
-    connector.connect_blocking("", socket.into())
+/// Logs in with `masteruser` and `masterauth`, if the password is set.
+pub(super) async fn send_masterauth(engine: &Engine, connection: &mut Connection) -> Result<(), ClientError> {
+    let config = engine.config.load();
+    let user = Some(config.masteruser.as_bytes()).filter(|user| !user.is_empty());
+    if config.masterauth.is_empty() { Ok(()) } else { connection.log_in(user, config.masterauth.as_bytes()).await }
 }
 
-fn call(socket: &mut BufReader<BlockingStream>, command: &[u8]) -> io::Result<()> {
-    socket.get_mut().write_all(command)?;
-    if socket.fill_buf()?.starts_with(b"*") {
+pub(super) async fn connect(engine: &Engine, to: Address<'_>, timeout: Duration) -> Result<Connection, ClientError> {
+    let mut connection = open(engine, to, timeout).await?;
+    send_masterauth(engine, &mut connection).await.map(|()| connection)
+}
+
+/// Connects and sends the command that begins a move. Blocks this thread. The timeout is `repl-timeout`.
+pub(super) fn begin_move(engine: &Engine, address: &NodeAddress, command: &[u8]) -> io::Result<Connection> {
+    let (to, timeout) = ((address.ip.as_str(), address.port), Duration::from_millis(timeout_ms(&engine.config.load())));
+    let begun = block_on(async {
+        let mut connection = connect(engine, to, timeout).await?;
+        connection.send(command).await?;
         // A target that ends a move before its reply sends the reason as a command. The caller reads that.
-        return Ok(());
-    }
-    let line = read_line(socket)?;
-    if line == b"+OK" { Ok(()) } else { Err(unexpected_reply(&line)) }
+        if connection.peek().await?.starts_with(b"*") {
+            return Ok(connection);
+        }
+        match connection.read_reply(ReplyLimits::LINE).await? {
+            Reply::Status(text) if text == b"OK" => Ok(connection),
+            reply => Err(Fault::unexpected(&reply)),
+        }
+    });
+    begun.map_err(|fault| io::Error::other(explain(to, &fault)))
 }
 
-fn read_line(socket: &mut BufReader<BlockingStream>) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    socket.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    Ok(line.trim_ascii_end().to_vec())
+/// Returns the reply of a node to CLUSTER NODES. Blocks this thread.
+pub(super) fn read_nodes(engine: &Engine, to: Address<'_>) -> Result<String, Fault> {
+    block_on(async {
+        match connect(engine, to, NODES_TIMEOUT).await?.call(&["CLUSTER", "NODES"], NODES_LIMITS).await? {
+            Reply::Text(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
+            reply => Err(Fault::unexpected(&reply)),
+        }
+    })
 }
 
-fn unexpected_reply(line: &[u8]) -> io::Error {
-    if line.is_empty() {
-        return io::Error::other("The other node has closed the connection");
+/// Returns true if another attempt would not help.
+pub(super) fn is_permanent(fault: &Fault) -> bool {
+    match fault {
+        Fault::Connect(_) | Fault::Write(_) | Fault::Read(_) | Fault::Closed => false,
+        Fault::ExpectsTls | Fault::ExpectsHttp | Fault::Invalid | Fault::TooLarge => true,
+        Fault::Refused(text) => !["LOADING", "BUSY", "ERR max number"].iter().any(|start| text.starts_with(start)),
     }
-    if tls::is_alert(line) {
-        return io::Error::new(ErrorKind::PermissionDenied, "The other node expects TLS. Set tls-replication to yes");
+}
+
+pub(super) fn explain((host, port): Address<'_>, fault: &Fault) -> String {
+    match fault {
+        Fault::Connect(error) => format!("Unable to connect to {host}:{port}: {error}"),
+        Fault::Closed => "The other node has closed the connection".into(),
+        Fault::ExpectsTls => "The other node expects TLS. Set tls-replication to yes".into(),
+        Fault::Refused(text) => format!("The other node has replied: -{text}"),
+        other => other.to_string(),
     }
-    let is_temporary = ["-LOADING", "-BUSY", "-ERR max number"].iter().any(|start| line.starts_with(start.as_bytes()));
-    let kind = if is_temporary { ErrorKind::ResourceBusy } else { ErrorKind::PermissionDenied };
-    io::Error::new(kind, format!("The other node has replied: {}", String::from_utf8_lossy(line)))
 }

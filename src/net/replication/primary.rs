@@ -21,8 +21,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::base::{clock, supervisor, tcp};
@@ -31,15 +29,15 @@ use crate::engine::Engine;
 use crate::engine::clients::mailbox::Message;
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
-use crate::net::links::own_password;
+use crate::net::client::{ClientError, Connection, Fault};
+use crate::net::links::peer;
 use crate::net::listener::Acceptor;
-use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
 use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::PrimaryAddress;
 use crate::replication::primary::{has_timed_out, timeout_ms};
 use crate::replication::replica::HandshakeAction;
-use crate::tls::{self, AsyncStream, BlockingStream};
+use crate::tls::BlockingStream;
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -50,14 +48,9 @@ const IDENTIFY_POLL: Duration = Duration::from_millis(10);
 const FAILOVER_POLL: Duration = Duration::from_millis(10);
 /// Time between two checks if a replica that waits may connect again.
 const RESUME_POLL: Duration = Duration::from_millis(100);
-/// Maximum length of a line that the primary sends before the replication stream.
-const LINE_BYTES_MAX: u64 = 4096;
 /// Size of the receive buffer of the link. A large buffer receives the stream even while this replica is slow.
 /// Otherwise the bytes wait in the kernel of the primary, and can be lost if the primary is killed.
 const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
-const BUFFER_BYTES: usize = 64 << 10;
-
-type PrimarySocket = tokio::io::BufReader<AsyncStream>;
 
 /// Starts the thread. It runs until the process ends.
 pub fn start(acceptor: Arc<Acceptor>, service: Arc<PersistenceService>) -> io::Result<()> {
@@ -195,8 +188,7 @@ impl ConnectAttempt<'_> {
             HandshakeAction::Rewind { plan, replication_id: id } => self.rewind(&mut socket, &plan, &id).await?,
             HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => unreachable!("the handshake has ended"),
         }
-        let first_bytes = socket.buffer().to_vec();
-        let socket = socket.into_inner().into_blocking().map_err(LinkError::Socket)?;
+        let (socket, first_bytes) = socket.take_over().map_err(LinkError::Socket)?;
         self.hand_to_worker(socket, first_bytes)
     }
 
@@ -205,46 +197,21 @@ impl ConnectAttempt<'_> {
         self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(LinkError::Socket)
     }
 
-    async fn connect(&self) -> Result<PrimarySocket, LinkError> {
+    async fn connect(&self) -> Result<Connection, LinkError> {
         let PrimaryAddress { host, port } = &self.primary;
-        let config = self.link.engine.config.load();
-        let connecting = async {
-            let mut last = io::Error::from(io::ErrorKind::NotFound);
-            for address in lookup_host((host.as_str(), *port)).await? {
-                match connect_from(&config.bind_source_addr, address).await {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => last = error,
-                }
-            }
-            Err(last)
-        };
-        let stream = timeout(self.timeout(), connecting)
-            .await
-            .map_err(|_| LinkError::ConnectTimeout)?
-            .map_err(LinkError::Connect)?;
-        stream.set_nodelay(true).map_err(LinkError::Connect)?;
-        if let Err(error) = tcp::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
+        let socket = peer::open(&self.link.engine, (host, *port), self.timeout()).await?;
+        if let Err(error) = tcp::grow_receive_buffer(socket.stream().socket.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
             tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
         }
-        let handshake = async { self.link.engine.tls.connector(config.tls_replication)?.connect(host, stream).await };
-        let stream = timeout(self.timeout(), handshake)
-            .await
-            .map_err(|_| LinkError::ConnectTimeout)?
-            .map_err(LinkError::Connect)?;
-        let mut socket = tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream);
-        timeout(self.timeout(), own_password::log_in(&self.link.engine, (host, *port), &mut socket))
-            .await
-            .map_err(|_| LinkError::ReplyTimeout)?
-            .map_err(LinkError::Connect)?;
         Ok(socket)
     }
 
     /// Does the handshake. Returns the kind of sync that the primary offers.
-    async fn handshake(&self, socket: &mut PrimarySocket) -> Result<HandshakeAction, LinkError> {
+    async fn handshake(&self, socket: &mut Connection) -> Result<HandshakeAction, LinkError> {
         let engine = &self.link.engine;
         let (mut handshake, mut commands) = engine.begin_handshake(self.generation);
         loop {
-            self.send(socket, &commands).await?;
+            socket.send(&commands).await?;
             let line = self.read_line(socket).await?;
             commands = match engine.handle_handshake_line(self.generation, &mut handshake, &line)? {
                 HandshakeAction::Send(more) => more,
@@ -270,21 +237,27 @@ impl ConnectAttempt<'_> {
         timeout(IDENTIFY_TIME, answered).await.map_err(|_| LinkError::NotIdentified)
     }
 
-    async fn send(&self, socket: &mut PrimarySocket, bytes: &[u8]) -> Result<(), LinkError> {
-        let sent = timeout(self.timeout(), socket.write_all(bytes)).await;
-        sent.map_err(|_| LinkError::SendTimeout)?.map_err(LinkError::Send)
+    /// Returns a line without its end. The primary can take long for it, so `repl-timeout` may have changed.
+    async fn read_line(&self, socket: &mut Connection) -> Result<Vec<u8>, LinkError> {
+        socket.timeout = self.timeout();
+        Ok(socket.read_line().await?)
     }
+}
 
-    /// Reads a line. Returns it without the line end.
-    async fn read_line(&self, socket: &mut PrimarySocket) -> Result<Vec<u8>, LinkError> {
-        let mut line = Vec::new();
-        let mut limited = socket.take(LINE_BYTES_MAX);
-        let outcome = timeout(self.timeout(), limited.read_until(b'\n', &mut line)).await;
-        outcome.map_err(|_| LinkError::ReplyTimeout)?.map_err(LinkError::Read)?;
-        if tls::is_alert(&line) {
-            return Err(LinkError::Connect(io::Error::other("the primary expects TLS. Set tls-replication to yes")));
+impl From<ClientError> for LinkError {
+    fn from(error: ClientError) -> LinkError {
+        let fault = Fault::from(error);
+        let failed = |reason: String| LinkError::Connect(io::Error::other(reason));
+        match (fault.is_timeout(), fault) {
+            (true, Fault::Connect(_)) => LinkError::ConnectTimeout,
+            (true, Fault::Write(_)) => LinkError::SendTimeout,
+            (true, _) => LinkError::ReplyTimeout,
+            (_, Fault::Connect(error)) => LinkError::Connect(error),
+            (_, Fault::Write(error)) => LinkError::Send(error),
+            (_, Fault::Read(error)) => LinkError::Read(error),
+            (_, Fault::Closed | Fault::TooLarge) => LinkError::BrokenLine,
+            (_, Fault::ExpectsTls) => failed("the primary expects TLS. Set tls-replication to yes".into()),
+            (_, fault) => failed(peer::explain_opening(&fault)),
         }
-        let line = line.strip_suffix(b"\n").ok_or(LinkError::BrokenLine)?;
-        Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
     }
 }

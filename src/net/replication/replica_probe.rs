@@ -5,23 +5,20 @@
 //! tunnel, another server can answer there, often this one. So the probe accepts only the answers of a Redis.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use crate::engine::Engine;
 use crate::engine::clients::Peer;
 use crate::engine::replication::Replica;
-use crate::net::socket::connect_from;
+use crate::net::client::Connection;
 use crate::replication::replica_options::Probe;
-use crate::resp::write_command;
+use crate::resp::ReplyLimits;
 use crate::types::features::FeatureSet;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-const REPLY_BYTES_MAX: u64 = 4096;
 /// A command that Cairn and Valkey have, but Redis lacks.
 const VALKEY_COMMAND: &str = "DELIFEQ";
 
@@ -44,10 +41,8 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
 
 async fn find_features(engine: &Engine, replica: &Replica, has_tls: bool) -> io::Result<FeatureSet> {
     let Peer::Tcp { peer, .. } = replica.client.peer else { return Err(io::Error::other("it has no IP address")) };
-    let address = SocketAddr::new(peer.ip().to_canonical(), replica.address().1);
-    let config = engine.config.load();
-    let socket = connect_from(&config.bind_source_addr, address).await?;
-    let mut socket = BufReader::new(engine.tls.connector(has_tls)?.connect("", socket).await?);
+    let (ip, port) = (peer.ip().to_canonical().to_string(), replica.address().1);
+    let mut socket = Connection::open(engine, (&ip, port), has_tls, TIMEOUT).await?;
     if has_command(&mut socket, VALKEY_COMMAND).await? {
         return Err(io::Error::other("the server on this port is not Redis"));
     }
@@ -59,23 +54,19 @@ async fn find_features(engine: &Engine, replica: &Replica, has_tls: bool) -> io:
 }
 
 /// Returns true for an error that Redis gives only after it has found the command.
-fn shows_known_command(reply: &[u8]) -> bool {
-    ["-NOAUTH ", "-NOPERM ", "-READONLY ", "-MASTERDOWN ", "-LOADING "]
-        .iter()
-        .any(|code| reply.starts_with(code.as_bytes()))
+fn shows_known_command(code: &str) -> bool {
+    ["NOAUTH", "NOPERM", "READONLY", "MASTERDOWN", "LOADING"].contains(&code)
 }
 
-async fn has_command(socket: &mut (impl AsyncBufRead + AsyncWrite + Unpin), command: &str) -> io::Result<bool> {
-    let (mut request, mut reply) = (Vec::new(), Vec::new());
-    write_command(&mut request, &[command.as_bytes()]);
-    socket.write_all(&request).await?;
-    socket.take(REPLY_BYTES_MAX).read_until(b'\n', &mut reply).await?;
+async fn has_command(socket: &mut Connection, command: &str) -> io::Result<bool> {
+    let reply = socket.call(&[command], ReplyLimits::LINE).await?;
+    let text = reply.error().ok_or_else(|| io::Error::other("it accepts a command without arguments"))?;
+    let code = text.split(' ').next().unwrap_or_default();
     // Redis does not check the number of arguments for RedisJSON 2. So the reply can be a later error, such as NOAUTH
     // or READONLY.
-    let exists = reply.starts_with(b"-ERR wrong number") || command != VALKEY_COMMAND && shows_known_command(&reply);
-    if exists || reply.starts_with(b"-ERR unknown command") {
+    let exists = text.starts_with("ERR wrong number") || command != VALKEY_COMMAND && shows_known_command(code);
+    if exists || text.starts_with("ERR unknown command") {
         return Ok(exists);
     }
-    let code = reply.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-    Err(io::Error::other(format!("it replies \"{}\"", code.escape_ascii())))
+    Err(io::Error::other(format!("it replies \"-{}\"", code.escape_debug())))
 }

@@ -1,24 +1,22 @@
 //! Gets an RDB file from a server by a full sync, and stores the keys of some slots.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read};
 use std::path::Path;
 use std::time::Duration;
 
 use super::manifest::{self, HashedFile, Part};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::net::client::{Connection, Fault, block_on};
 use crate::rdb::RdbFault;
 use crate::rdb::filter::{CopyError, copy_keys};
 use crate::replication::psync::PsyncReply;
 use crate::replication::replica::VALKEY_VERSION;
-use crate::tls::BlockingStream;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, REPLY_TIMEOUT};
 use crate::tool::cluster::view::product;
 use crate::tool::error::ToolError;
 use crate::types::peer::Product;
-
-const LINE_BYTES_MAX: u64 = 4096;
 
 /// Why a file was not written.
 #[derive(Debug)]
@@ -51,7 +49,7 @@ pub(super) struct Downloader<'a> {
 pub(super) struct Download<'a> {
     address: String,
     directory: &'a Path,
-    input: BufReader<BlockingStream>,
+    input: Connection,
     /// The position of these keys in the replication stream.
     pub replication_id: String,
     pub offset: u64,
@@ -82,7 +80,8 @@ impl Downloader<'_> {
             // Without the version, Valkey cannot send hash fields that expire.
             client.run(&["REPLCONF", "version", VALKEY_VERSION])?;
         }
-        let mut input = BufReader::new(client.send_last(&["PSYNC", "?", "-1"])?);
+        client.send_all(&[["PSYNC", "?", "-1"]])?;
+        let mut input = client.connection;
         let line = read_line(&mut input, address)?;
         let Ok(PsyncReply::FullSync { replication_id, offset, .. }) = PsyncReply::parse(&line) else {
             let text = line.trim_start_matches('-').escape_debug().to_string();
@@ -107,6 +106,8 @@ impl Download<'_> {
         if !read_line(&mut self.input, address)?.starts_with('$') {
             return Err(Failure::Temporary(format!("{address} has sent no data set").into()));
         }
+        let (stream, first) =
+            self.input.take_over_blocking().map_err(|error| ToolError::connection(address, &error))?;
         let failed = |error| Failure::Permanent(ToolError::file(&path, error));
         let mut file = HashedFile::new(manifest::create_file(self.directory, &name).map_err(failed)?);
         let mut used = SlotSet::default();
@@ -117,7 +118,7 @@ impl Download<'_> {
             }
             slots.contains(slot)
         };
-        let keys = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
+        let keys = copy_keys(BufReader::new(first.chain(stream)), &mut file, keeps).map_err(|error| match error {
             CopyError::Write(error) => failed(error),
             // The reader reports `NotRdb` if the data ends within the header.
             CopyError::Read(error)
@@ -136,13 +137,14 @@ impl Download<'_> {
 }
 
 /// Returns the next line that is not empty. A server sends empty lines while it prepares its data set.
-fn read_line(input: &mut BufReader<BlockingStream>, address: &str) -> Result<String, ToolError> {
+fn read_line(input: &mut Connection, address: &str) -> Result<String, ToolError> {
     loop {
-        let mut line = Vec::new();
-        match input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(|error| format!("{address}: {error}"))? {
-            0 => return Err(format!("{address} has closed the connection. Its server log may tell why").into()),
-            _ if line.trim_ascii().is_empty() => {}
-            _ => return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
+        let line = block_on(input.read_line()).map_err(|error| match Fault::from(error) {
+            Fault::Closed => format!("{address} has closed the connection. Its server log may tell why").into(),
+            fault => ToolError::of_fault(address, fault),
+        })?;
+        if !line.trim_ascii().is_empty() {
+            return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
         }
     }
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_search::Item;
-use redis_protocol::resp2::types::OwnedFrame;
 
 use super::pipeline::{Pipeline, run_with_retries};
 use super::source::Source;
@@ -18,6 +17,7 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::{SavedKey, libraries};
+use crate::resp::Reply;
 use crate::store::EntryRef;
 use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
@@ -167,7 +167,7 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
             )
             .into());
         }
-        if !source.libraries.is_empty() && !Client::items(&client.run(&["FUNCTION", "LIST"])?).is_empty() {
+        if !source.libraries.is_empty() && !client.run(&["FUNCTION", "LIST"])?.items().is_empty() {
             return Err(format!("{address} has functions. To remove all data first, add --replace.").into());
         }
     }
@@ -179,10 +179,10 @@ fn probe_keys(client: &mut Client, keys: &[Vec<u8>]) -> Result<(), ToolError> {
     // A server checks the permissions before it rejects this pair of options.
     let commands: Vec<[&[u8]; 5]> = keys.iter().map(|key| [b"SET", &key[..], b"", b"NX", b"XX"]).collect();
     for (key, reply) in keys.iter().zip(client.run_all(&commands)?) {
-        if let OwnedFrame::Error(text) = reply
-            && text.starts_with("NOPERM")
-        {
-            return Err(client.refusal(text).with_note(format!("The tested key is \"{}\".", key.escape_ascii())));
+        if let Some(text) = reply.error().filter(|text| text.starts_with("NOPERM")) {
+            return Err(client
+                .refusal(text.into())
+                .with_note(format!("The tested key is \"{}\".", key.escape_ascii())));
         }
     }
     Ok(())
@@ -227,14 +227,14 @@ fn check_indexes(client: &mut Client, address: &str, source: &Source, old_data: 
     let Some(name) = source.indexes.items().next().map(Item::name) else { return Ok(()) };
     let existing = match client.run(&["FT._LIST"]) {
         // The server knows the command. An index with a name of the backup is reported when it is created.
-        Err(error) if error.code() == "NOPERM" => Ok(OwnedFrame::Array(Vec::new())),
+        Err(error) if error.code() == "NOPERM" => Ok(Reply::Array(Vec::new())),
         listed => listed,
     };
     let is_kept_out =
         Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(Feature::Search.row().name);
     if existing.is_err() || is_kept_out {
         Err(format!("{address} or one of its replicas cannot hold {name}. See docs/search.md.").into())
-    } else if old_data == OldData::Refuse && !Client::items(&existing?).is_empty() {
+    } else if old_data == OldData::Refuse && !existing?.items().is_empty() {
         Err(format!("{address} has indexes. To remove all data first, add --replace.").into())
     } else {
         Ok(())

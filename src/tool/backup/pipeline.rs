@@ -6,10 +6,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use super::unit::{Outcome, Unit};
 use crate::base::clock;
+use crate::resp::Reply;
 use crate::tool::cluster::client::Client;
 use crate::tool::error::ToolError;
 
@@ -49,7 +48,7 @@ impl Retries {
     }
 
     /// Sends the `count` commands of a [`Unit`] until the server accepts them. Returns their replies.
-    pub fn run(client: &mut Client, bytes: &[u8], count: usize) -> Result<Vec<OwnedFrame>, ToolError> {
+    pub fn run(client: &mut Client, bytes: &[u8], count: usize) -> Result<Vec<Reply>, ToolError> {
         Retries::repeat(client, |client| {
             client.send(bytes, count)?;
             client.read_replies()
@@ -58,8 +57,8 @@ impl Retries {
 
     fn repeat(
         client: &mut Client,
-        attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, ToolError>,
-    ) -> Result<Vec<OwnedFrame>, ToolError> {
+        attempt: impl Fn(&mut Client) -> Result<Vec<Reply>, ToolError>,
+    ) -> Result<Vec<Reply>, ToolError> {
         let retries = Retries::begin();
         loop {
             let replies = attempt(client)?;
@@ -115,7 +114,7 @@ impl Batch {
     }
 
     /// Returns the keys that must be sent again. Fails at an error that is not temporary.
-    fn refused<'r>(&self, replies: &'r [OwnedFrame]) -> Result<Vec<&Item>, &'r str> {
+    fn refused<'r>(&self, replies: &'r [Reply]) -> Result<Vec<&Item>, &'r str> {
         let (mut refused, mut select_error) = (Vec::<&Item>::new(), None);
         for item in &self.items {
             let error = match Outcome::of(&replies[item.replies.clone()]) {
@@ -139,7 +138,7 @@ impl Batch {
 
 impl Item {
     /// If only a part of the transaction has run, removes the key and fails.
-    fn require_whole(&self, client: &mut Client, replies: &[OwnedFrame]) -> Result<(), ToolError> {
+    fn require_whole(&self, client: &mut Client, replies: &[Reply]) -> Result<(), ToolError> {
         let (Some(key), Outcome::Partial(error)) = (&self.key, Outcome::of(replies)) else { return Ok(()) };
         run_with_retries(client, &[b"SELECT", self.db.to_string().as_bytes()])?;
         run_with_retries(client, &[b"DEL", key])?;
@@ -206,8 +205,7 @@ mod tests {
             unit.add(&[b"SET", key, b"x"]);
             batch.add(3, key, &unit);
         }
-        let reply =
-            |error: &str| if error.is_empty() { OwnedFrame::Integer(1) } else { OwnedFrame::Error(error.into()) };
+        let reply = |error: &str| if error.is_empty() { Reply::Integer(1) } else { Reply::Error(error.into()) };
         Ok(batch.refused(&errors.map(reply))?.into_iter().map(|item| item.replies.start).collect())
     }
 

@@ -6,13 +6,12 @@
 //! If the server evicts the staging key or lets it expire, the next command creates it again, without the earlier parts.
 //! So PEXPIRE NX follows each command. It replies 1 only for a key that this command has created.
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use super::pipeline::{Retries, run_with_retries};
 use super::target::Abilities;
 use super::unit::{Unit, first_error};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
+use crate::resp::Reply;
 use crate::store::EntryRef;
 use crate::tool::cluster::client::Client;
 use crate::tool::error::ToolError;
@@ -34,11 +33,11 @@ enum Presence {
 
 impl Presence {
     /// Takes the replies to a command and to its PEXPIRE NX. Returns `None` if the server has removed the key.
-    fn after(self, name: &[u8], reply: &OwnedFrame, probe: &OwnedFrame) -> Option<Presence> {
-        const FIELD_DELETED: OwnedFrame = OwnedFrame::Integer(2);
-        match (name, self, Client::integer(probe) == Some(1)) {
+    fn after(self, name: &[u8], reply: &Reply, probe: &Reply) -> Option<Presence> {
+        const FIELD_DELETED: Reply = Reply::Integer(2);
+        match (name, self, probe.integer() == Some(1)) {
             (b"DEL", ..) => Some(Presence::Missing),
-            (b"HPEXPIREAT", ..) if Client::items(reply).contains(&FIELD_DELETED) => Some(Presence::MayBeEmpty),
+            (b"HPEXPIREAT", ..) if reply.items().contains(&FIELD_DELETED) => Some(Presence::MayBeEmpty),
             (b"HPEXPIREAT", Presence::MayBeEmpty, _) => Some(self),
             (_, Presence::Missing, false) | (_, Presence::Present, true) => None,
             (_, Presence::Missing | Presence::Present | Presence::MayBeEmpty, _) => Some(Presence::Present),
@@ -134,8 +133,8 @@ impl<'a> Staging<'a> {
         }
         step.add(&[b"RENAME", &self.name, self.key]);
         let replies = self.exchange(step)?;
-        let has_expired = self.presence == Presence::MayBeEmpty
-            || expiry_ms.is_some() && replies.first() == Some(&OwnedFrame::Integer(1));
+        let has_expired =
+            self.presence == Presence::MayBeEmpty || expiry_ms.is_some() && replies.first() == Some(&Reply::Integer(1));
         match first_error(&replies) {
             Some("ERR no such key") if !has_expired => Err(self.loss()),
             Some("ERR no such key") | None => Ok(()),
@@ -144,14 +143,14 @@ impl<'a> Staging<'a> {
     }
 
     /// Runs the commands, in a transaction if the user may. Returns their replies, which can be errors.
-    fn exchange(&mut self, step: Unit) -> Result<Vec<OwnedFrame>, ToolError> {
+    fn exchange(&mut self, step: Unit) -> Result<Vec<Reply>, ToolError> {
         if !self.abilities.has_transactions() {
             self.client.send(&step.bytes, step.count)?;
             return self.client.read_replies();
         }
         let step = step.into_transaction();
         let replies = Retries::run(self.client, &step.bytes, step.count)?;
-        Ok(replies.last().map(Client::items).unwrap_or_default().to_vec())
+        Ok(replies.last().map(Reply::items).unwrap_or_default().to_vec())
     }
 
     /// Returns the error for a staging key that the server has removed.
@@ -177,8 +176,8 @@ mod tests {
     fn only_the_first_write_may_create_the_key() {
         let follow = |replies: &[(&str, i64, i64)]| {
             replies.iter().try_fold(Presence::Missing, |presence, (name, reply, probe)| {
-                let reply = OwnedFrame::Array(vec![OwnedFrame::Integer(*reply)]);
-                presence.after(name.as_bytes(), &reply, &OwnedFrame::Integer(*probe))
+                let reply = Reply::Array(vec![Reply::Integer(*reply)]);
+                presence.after(name.as_bytes(), &reply, &Reply::Integer(*probe))
             })
         };
         assert_eq!(follow(&[("DEL", 0, 0), ("HSET", 1, 1), ("HSET", 1, 0)]), Some(Presence::Present));

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use redis_protocol::resp2::types::Resp2Frame;
-
 use super::unit::first_error;
 use crate::config::Config;
 use crate::execution::registry;
@@ -78,19 +76,19 @@ impl Abilities {
             && first_error(&client.run_all(&[["MULTI"], ["EXEC"]])?).is_none();
         let reply_limits = client.run(&["CONFIG", "GET", REPLY_DIRECTIVE]);
         let has_reply_limit =
-            reply_limits.is_ok_and(|reply| !Client::entry_text(&reply, REPLY_DIRECTIVE).starts_with("normal 0 0 "));
+            reply_limits.is_ok_and(|reply| !reply.entry_text(REPLY_DIRECTIVE).starts_with("normal 0 0 "));
         let writes = registry::all().iter().filter(|command| command.has(WRITE));
         let names: Vec<&str> = writes.filter_map(|command| command.full_name.split('|').next()).collect();
         let mut missing = BTreeSet::new();
         for names in names.chunks(NAMES_PER_REQUEST) {
             let Ok(reply) = client.run(&[&["COMMAND", "INFO"], names].concat()) else { break };
-            let unknown = names.iter().zip(Client::items(&reply)).filter(|(_, row)| Client::items(row).is_empty());
+            let unknown = names.iter().zip(reply.items()).filter(|(_, row)| row.items().is_empty());
             missing.extend(unknown.map(|(name, _)| name.to_ascii_uppercase().into_bytes()));
         }
         let is_other = missing.contains(LOAD_COMMAND);
         let mut read_limit = |name: &str, default: u64| {
             let reply = client.run(&["CONFIG", "GET", name]).ok();
-            let given = reply.and_then(|reply| Client::entry(&reply, name)?.as_str()?.parse::<usize>().ok());
+            let given = reply.and_then(|reply| reply.entry(name)?.as_str()?.parse::<usize>().ok());
             // A server without the commands of Cairn gets some values in one argument, whatever their size.
             Some(given.unwrap_or(default as usize))
                 .filter(|bytes| *bytes > 0 && (is_other || (*bytes as u64) < default))

@@ -1,9 +1,6 @@
 //! Commands that a server runs completely or not at all: a single command, or a transaction.
 
-use redis_protocol::resp2::types::OwnedFrame;
-
-use crate::resp::write_command;
-use crate::tool::cluster::client::Client;
+use crate::resp::{Reply, write_command};
 
 #[derive(Default)]
 pub(super) struct Unit {
@@ -40,8 +37,8 @@ pub(super) enum Outcome<'r> {
 
 impl Outcome<'_> {
     /// `replies` are the replies to all commands of a unit.
-    pub fn of(replies: &[OwnedFrame]) -> Outcome<'_> {
-        match (first_error(replies), replies.last().map(Client::items).and_then(first_error)) {
+    pub fn of(replies: &[Reply]) -> Outcome<'_> {
+        match (first_error(replies), replies.last().map(Reply::items).and_then(first_error)) {
             (_, Some(error)) => Outcome::Partial(error),
             (Some(error), None) => Outcome::Refused(error),
             (None, None) => Outcome::Done,
@@ -50,8 +47,8 @@ impl Outcome<'_> {
 }
 
 /// Returns the first error reply. For EXECABORT, returns its cause.
-pub(super) fn first_error(replies: &[OwnedFrame]) -> Option<&str> {
-    let error = replies.iter().find_map(|reply| if let OwnedFrame::Error(text) = reply { Some(text) } else { None })?;
+pub(super) fn first_error(replies: &[Reply]) -> Option<&str> {
+    let error = replies.iter().find_map(Reply::error)?;
     Some(error.strip_prefix("EXECABORT ").and_then(|rest| rest.split_once(": ")).map_or(error, |(_, cause)| cause))
 }
 
@@ -61,10 +58,10 @@ mod tests {
 
     #[test]
     fn a_refusal_differs_from_a_failure_within_a_transaction() {
-        let (ok, error) = (|| OwnedFrame::Integer(1), |text: &str| OwnedFrame::Error(text.into()));
-        assert_eq!(Outcome::of(&[ok(), ok(), OwnedFrame::Array(vec![ok()])]), Outcome::Done);
+        let (ok, error) = (|| Reply::Integer(1), |text: &str| Reply::Error(text.into()));
+        assert_eq!(Outcome::of(&[ok(), ok(), Reply::Array(vec![ok()])]), Outcome::Done);
         assert_eq!(Outcome::of(&[ok(), error("OOM a"), error("EXECABORT b")]), Outcome::Refused("OOM a"));
         assert_eq!(Outcome::of(&[ok(), ok(), error("EXECABORT of: MISCONF a: b")]), Outcome::Refused("MISCONF a: b"));
-        assert_eq!(Outcome::of(&[ok(), OwnedFrame::Array(vec![ok(), error("ERR a")])]), Outcome::Partial("ERR a"));
+        assert_eq!(Outcome::of(&[ok(), Reply::Array(vec![ok(), error("ERR a")])]), Outcome::Partial("ERR a"));
     }
 }

@@ -1,4 +1,4 @@
-//! A connection to a server, for the commands of the tool.
+//! Blocking calls on a connection of `net::client`, for the tool and the page.
 //!
 //! An address is `host:port`. An IPv6 host has no brackets, because CLUSTER NODES and redis-cli use none.
 //!
@@ -6,28 +6,27 @@
 //! command, and opens a new connection if needed. It repeats AUTH, SELECT, READONLY and ASKING, but no other command.
 //! So send a transaction in one call.
 
-mod dialer;
+mod opening;
 mod session;
 
-use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use redis_protocol::resp2::decode::decode;
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
-use self::dialer::Dialer;
-pub(super) use self::dialer::accepts_connections;
+pub(super) use self::opening::accepts_connections;
 use self::session::Session;
 use super::{Credentials, NodeArguments};
 use crate::base::clock;
-use crate::resp::write_command;
-use crate::tls::{self, BlockingStream};
+use crate::net::client::{ClientError, Connection, Fault, block_on};
+use crate::resp::{Reply, ReplyLimits, encode_command, write_command};
+use crate::tls::Stream;
 use crate::tool::error::ToolError;
 use crate::tool::local_path::is_url;
 
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest replies are those to DUMP, and those with a row for each slot.
+const REPLY_LIMITS: ReplyLimits = ReplyLimits::uncut(16 << 30, 10_000_000);
 /// A connection is tested after a pause of this length. The shortest `timeout` of a server is one second.
 const PAUSE_MS: u64 = 500;
 
@@ -53,34 +52,6 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync)
     })
 }
 
-fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    write_command(&mut bytes, command);
-    bytes
-}
-
-enum Link {
-    Network(BlockingStream, Dialer),
-    /// The server runs in this process.
-    InProcess(UnixStream),
-}
-
-impl Link {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Link::Network(stream, _) => stream.read(into),
-            Link::InProcess(stream) => stream.read(into),
-        }
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self {
-            Link::Network(stream, _) => stream.write_all(bytes),
-            Link::InProcess(stream) => stream.write_all(bytes),
-        }
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LinkState {
     Open,
@@ -92,10 +63,10 @@ enum LinkState {
 
 pub struct Client {
     address: String,
-    link: Link,
-    received: Vec<u8>,
-    /// Number of the bytes at the start of `received` that are decoded.
-    decoded_bytes: usize,
+    /// A caller may read the replies to [`Client::send`] itself. Afterwards, it must read all later replies, too.
+    pub connection: Connection,
+    /// `None` if the server runs in this process.
+    credentials: Option<Credentials>,
     state: LinkState,
     /// Number of the sent commands whose replies are not read yet.
     unanswered_count: usize,
@@ -113,28 +84,29 @@ impl Client {
 
     /// Like [`Client::connect`], with another time limit for each reply.
     pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, ToolError> {
-        let dialer = Dialer::new(credentials, timeout)?;
-        let mut client = Client::new(address, Link::Network(dialer.open(address)?, dialer), Session::new(credentials));
-        client.begin_session().map(|()| client)
+        Ok(Client::new(address, opening::open(address, credentials, timeout)?, Some(credentials.clone())))
     }
 
     /// Uses a connection to the server of this process. `address` names the server in errors.
-    pub fn in_process(address: &str, stream: UnixStream) -> io::Result<Client> {
-        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-        Ok(Client::new(address, Link::InProcess(stream), Session::default()))
+    pub fn in_process(address: &str, socket: UnixStream) -> Result<Client, ToolError> {
+        // A Unix socket reads and writes like a TCP socket. Only its addresses and options differ.
+        let stream = Stream::plain(std::net::TcpStream::from(OwnedFd::from(socket)));
+        let stream = block_on(async {
+            stream.socket.set_nonblocking(true).and_then(|()| stream.into_async()).map_err(ClientError::not_connected)
+        });
+        let stream = stream.map_err(|error| ToolError::of_fault(address, error))?;
+        Ok(Client::new(address, Connection::new(stream, REPLY_TIMEOUT), None))
     }
 
-    fn new(address: &str, link: Link, session: Session) -> Client {
+    fn new(address: &str, connection: Connection, credentials: Option<Credentials>) -> Client {
         Client {
             address: address.to_owned(),
-            link,
-            received: Vec::new(),
-            decoded_bytes: 0,
+            connection,
+            credentials,
             state: LinkState::Open,
             unanswered_count: 0,
             sent_ms: clock::steady_ms(),
-            session,
+            session: Session::default(),
             required_run_id: None,
         }
     }
@@ -148,7 +120,7 @@ impl Client {
     /// Replaces the connection if it does not work any more.
     fn ensure_connected(&mut self) -> Result<(), ToolError> {
         let has_paused = self.unanswered_count == 0 && clock::steady_ms() >= self.sent_ms + PAUSE_MS;
-        if matches!(self.link, Link::InProcess(_)) || self.state == LinkState::Open && !has_paused {
+        if self.is_in_process() || self.state == LinkState::Open && !has_paused {
             return Ok(());
         }
         // HELLO needs no permission, and any reply is enough. It also restarts the idle time.
@@ -165,29 +137,26 @@ impl Client {
     }
 
     fn reconnect(&mut self) -> Result<(), ToolError> {
-        let Link::Network(stream, dialer) = &mut self.link else { unreachable!("only a network link is replaced") };
-        *stream = dialer.open(&self.address)?;
-        self.received.clear();
-        (self.decoded_bytes, self.unanswered_count, self.state) = (0, 0, LinkState::Open);
-        self.begin_session()?;
+        let credentials = self.credentials.as_ref().expect("only a network link is replaced");
+        self.connection = opening::open(&self.address, credentials, self.connection.timeout)?;
+        (self.unanswered_count, self.state) = (0, LinkState::Open);
+        self.session.commands.clone().iter().try_for_each(|command| self.exchange(command).map(drop))?;
         let Some(run_id) = self.required_run_id.clone() else { return Ok(()) };
-        let info = self.exchange(&["INFO", "server"])?.to_string().unwrap_or_default();
-        if Client::field(&info, "run_id") == run_id {
+        let info = self.exchange(&["INFO", "server"])?;
+        if Client::field(&String::from_utf8_lossy(info.as_bytes().unwrap_or_default()), "run_id") == run_id {
             Ok(())
         } else {
             Err(format!("{} has restarted", self.address).into())
         }
     }
 
-    fn begin_session(&mut self) -> Result<(), ToolError> {
-        let commands = self.session.commands().to_vec();
-        commands.iter().try_for_each(|command| self.exchange(command).map(drop))
-    }
-
     /// Like [`Client::run`], but uses the connection as it is.
-    fn exchange(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, ToolError> {
-        self.write(&encode(command), 1)?;
-        self.read_reply()
+    fn exchange(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Reply, ToolError> {
+        self.write(&encode_command(command), 1)?;
+        match self.read_reply()? {
+            error @ Reply::Error(_) => Err(ToolError::of_fault(&self.address, Fault::unexpected(&error))),
+            reply => Ok(reply),
+        }
     }
 
     /// Returns true if the last command has lost its connection. The next command opens a new one.
@@ -200,7 +169,7 @@ impl Client {
     }
 
     pub fn is_in_process(&self) -> bool {
-        matches!(self.link, Link::InProcess(_))
+        self.credentials.is_none()
     }
 
     pub fn host(&self) -> &str {
@@ -209,8 +178,8 @@ impl Client {
 
     /// Returns the IP address and the port of the server.
     pub fn peer(&self) -> Result<SocketAddr, ToolError> {
-        let Link::Network(stream, _) = &self.link else { unreachable!("only the tool asks for the address") };
-        stream.socket.peer_addr().map_err(|error| ToolError::connection(&self.address, &error))
+        assert!(!self.is_in_process(), "only the tool asks for the address");
+        self.connection.stream().socket.peer_addr().map_err(|error| ToolError::connection(&self.address, &error))
     }
 
     pub fn to_node(node: &NodeArguments) -> Result<Client, ToolError> {
@@ -218,18 +187,11 @@ impl Client {
     }
 
     /// Sends a command and returns its reply. An error reply is an `Err`.
-    pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, ToolError> {
+    pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Reply, ToolError> {
         self.ensure_connected()?;
         let reply = self.exchange(command);
         self.session.note(command, reply.is_ok());
         reply
-    }
-
-    /// Sends a command whose reply the caller reads from the returned socket.
-    pub fn send_last(mut self, command: &[&str]) -> Result<BlockingStream, ToolError> {
-        self.send(&encode(command), 1)?;
-        let Link::Network(stream, _) = self.link else { unreachable!("only the tool reads a socket itself") };
-        Ok(stream)
     }
 
     /// Sends `count` encoded commands. A SELECT among them does not apply to a new connection.
@@ -238,34 +200,22 @@ impl Client {
         self.write(bytes, count)
     }
 
+    /// Like [`Client::send`], for commands that are not encoded yet.
+    pub fn send_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<(), ToolError> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|command| write_command(&mut bytes, command.as_ref()));
+        self.send(&bytes, commands.len())
+    }
+
     fn write(&mut self, bytes: &[u8], count: usize) -> Result<(), ToolError> {
         self.sent_ms = clock::steady_ms();
         self.unanswered_count += count;
-        let written = self.link.write_all(bytes).inspect_err(|_| self.state = LinkState::Broken);
-        written.map_err(|error| ToolError::connection(&self.address, &error))
-    }
-
-    /// Reads some bytes of the replies to [`Client::send`], for a caller that decodes them itself. Waits for at most
-    /// `timeout`, which must not be zero. Afterwards, use only these two methods.
-    pub fn read_bytes(&mut self, into: &mut [u8], timeout: Duration) -> io::Result<usize> {
-        match &self.link {
-            Link::Network(stream, _) => stream.socket.set_read_timeout(Some(timeout))?,
-            Link::InProcess(stream) => stream.set_read_timeout(Some(timeout))?,
-        }
-        self.link.read(into)
+        block_on(self.connection.send(bytes)).map_err(|error| self.fail(error))
     }
 
     /// Returns the replies to all commands of [`Client::send`], also the error replies.
-    pub fn read_replies(&mut self) -> Result<Vec<OwnedFrame>, ToolError> {
-        (0..self.unanswered_count).map(|_| self.read_frame()).collect()
-    }
-
-    /// Returns the next reply. An error reply is an `Err`.
-    fn read_reply(&mut self) -> Result<OwnedFrame, ToolError> {
-        match self.read_frame()? {
-            OwnedFrame::Error(text) => Err(self.refusal(text)),
-            reply => Ok(reply),
-        }
+    pub fn read_replies(&mut self) -> Result<Vec<Reply>, ToolError> {
+        (0..self.unanswered_count).map(|_| self.read_reply()).collect()
     }
 
     /// Returns the error for an error reply of this server.
@@ -274,60 +224,33 @@ impl Client {
     }
 
     /// Sends the commands together, and returns their replies, also the error replies.
-    pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<OwnedFrame>, ToolError> {
-        let mut bytes = Vec::new();
-        commands.iter().for_each(|command| write_command(&mut bytes, command.as_ref()));
-        self.send(&bytes, commands.len())?;
+    pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<Reply>, ToolError> {
+        self.send_all(commands)?;
         let read = |command: &[W]| {
-            let reply = self.read_frame()?;
-            self.session.note(command, !matches!(reply, OwnedFrame::Error(_)));
+            let reply = self.read_reply()?;
+            self.session.note(command, reply.error().is_none());
             Ok(reply)
         };
         commands.iter().map(AsRef::as_ref).map(read).collect()
     }
 
-    fn read_frame(&mut self) -> Result<OwnedFrame, ToolError> {
-        let frame = self.receive_frame().inspect(|_| self.unanswered_count -= 1);
-        frame.map_err(|(state, error)| {
-            self.state = state;
-            error
-        })
+    fn read_reply(&mut self) -> Result<Reply, ToolError> {
+        let reply = block_on(self.connection.read_reply(REPLY_LIMITS)).map_err(|error| self.fail(error))?;
+        self.unanswered_count -= 1;
+        Ok(reply)
     }
 
-    /// An error has the new state of the link.
-    fn receive_frame(&mut self) -> Result<OwnedFrame, (LinkState, ToolError)> {
-        let broken = |reason: String| (LinkState::Broken, reason.into());
-        let address = &self.address;
-        loop {
-            let rest = &self.received[self.decoded_bytes..];
-            if tls::is_alert(rest) {
-                return Err(broken(format!("{address} expects TLS. See the option --tls")));
-            } else if rest.starts_with(b"HTTP/") {
-                return Err((LinkState::Broken, ToolError::PagePort { address: address.clone() }));
-            }
-            if let Some((reply, length)) = decode(rest).map_err(|error| broken(format!("{address}: {error}")))? {
-                self.decoded_bytes += length;
-                return Ok(reply);
-            }
-            self.received.drain(..std::mem::take(&mut self.decoded_bytes));
-            // Each attempt decodes the reply from its start, so read as much as possible.
-            let mut chunk = vec![0; self.received.len().max(16 * 1024)];
-            match self.link.read(&mut chunk) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(0) => return Err(broken(format!("{address}: the connection was closed"))),
-                Ok(count) => self.received.extend_from_slice(&chunk[..count]),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err((LinkState::Silent, format!("{address} does not answer").into()));
-                }
-                Err(error) => return Err((LinkState::Broken, ToolError::connection(address, &error))),
-            }
-        }
+    fn fail(&mut self, error: ClientError) -> ToolError {
+        let fault = Fault::from(error);
+        let is_silent = fault.is_timeout() && matches!(fault, Fault::Read(_));
+        self.state = if is_silent { LinkState::Silent } else { LinkState::Broken };
+        ToolError::of_fault(&self.address, fault)
     }
 
     /// Like [`Client::run`], for a command that replies with text.
     pub fn text(&mut self, command: &[&str]) -> Result<String, ToolError> {
         match self.run(command)? {
-            OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes) => {
+            Reply::Text(bytes) | Reply::Status(bytes) => {
                 // Invalid UTF-8 is escaped, so that different names in INFO stay different.
                 Ok(bytes
                     .utf8_chunks()
@@ -336,25 +259,6 @@ impl Client {
             }
             other => Err(format!("{}: unexpected reply {other:?}", self.address).into()),
         }
-    }
-
-    /// Returns the elements of an array. Other replies have none.
-    pub fn items(reply: &OwnedFrame) -> &[OwnedFrame] {
-        if let OwnedFrame::Array(items) = reply { items } else { &[] }
-    }
-
-    pub fn integer(reply: &OwnedFrame) -> Option<i64> {
-        if let OwnedFrame::Integer(number) = reply { Some(*number) } else { None }
-    }
-
-    /// Returns a value of a map, which is an array of names and values.
-    pub fn entry<'r>(map: &'r OwnedFrame, name: &str) -> Option<&'r OwnedFrame> {
-        Client::items(map).chunks_exact(2).find(|entry| entry[0].as_str() == Some(name)).map(|entry| &entry[1])
-    }
-
-    /// Like [`Client::entry`], for a text. Returns an empty text if there is none.
-    pub fn entry_text(map: &OwnedFrame, name: &str) -> String {
-        Client::entry(map, name).and_then(Resp2Frame::to_string).unwrap_or_default()
     }
 
     /// Returns the value of a field in a reply of lines `name:value`, for example of INFO.

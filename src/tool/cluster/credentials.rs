@@ -9,7 +9,7 @@ use crate::tls::{IdentityFiles, TlsConnector, TrustFiles};
 use crate::tool::error::ToolError;
 use crate::tool::local_path::local_path;
 
-#[derive(Args, Default)]
+#[derive(Args, Clone, Default)]
 pub struct Credentials {
     /// ACL user, if it is not the default user. A user with `nopass` needs no password
     #[arg(long)]

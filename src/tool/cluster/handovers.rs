@@ -1,13 +1,12 @@
 //! Finds handovers of atomic moves that have waited for so long that clients get errors.
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use super::Credentials;
 use super::client::{Client, in_parallel};
 use super::view::{self, NodeReport, NodeView};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::HANDOVER_MS_MAX;
+use crate::resp::Reply;
 use crate::tool::error::ToolError;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -42,15 +41,15 @@ pub(super) fn find_stuck(
     let find = |(source, report): &(&NodeView, &NodeReport)| -> Option<Vec<StuckHandover>> {
         // Nodes without atomic moves reply with an error.
         let moves = Client::connect(&source.address, credentials).ok()?.run(&["CLUSTER", "GETSLOTMIGRATIONS"]).ok()?;
-        Some(Client::items(&moves).iter().filter_map(|one| as_stuck(&source.address, &report.info, one)).collect())
+        Some(moves.items().iter().filter_map(|one| as_stuck(&source.address, &report.info, one)).collect())
     };
     in_parallel(&sources, find).into_iter().flatten().flatten().collect()
 }
 
 /// `info` is the reply of the source to INFO, and `one` an entry of its reply to CLUSTER GETSLOTMIGRATIONS.
-fn as_stuck(source_address: &str, info: &str, one: &OwnedFrame) -> Option<StuckHandover> {
-    let text = |name| Client::entry_text(one, name);
-    let OwnedFrame::Integer(since_seconds) = Client::entry(one, "last_update_time")? else { return None };
+fn as_stuck(source_address: &str, info: &str, one: &Reply) -> Option<StuckHandover> {
+    let text = |name| one.entry_text(name);
+    let Reply::Integer(since_seconds) = one.entry("last_update_time")? else { return None };
     let now_us: i64 = Client::field(info, "server_time_usec").parse().ok()?;
     let is_waiting =
         text("operation") == "EXPORT" && ["failover-paused", "failover-granted"].contains(&text("state").as_str());
@@ -74,8 +73,8 @@ mod tests {
     fn only_a_handover_that_has_waited_for_long_is_stuck() {
         let find = |state: &str, since_seconds| {
             let words = ["operation", "EXPORT", "state", state, "slot_ranges", "0-99", "last_update_time"];
-            let words = words.into_iter().map(|word| OwnedFrame::BulkString(word.into()));
-            let one = OwnedFrame::Array(words.chain([OwnedFrame::Integer(since_seconds)]).collect());
+            let words = words.into_iter().map(|word| Reply::Text(word.into()));
+            let one = Reply::Array(words.chain([Reply::Integer(since_seconds)]).collect());
             as_stuck("a:1", "server_time_usec:100000000", &one)
         };
         let stuck = find("failover-granted", 90).unwrap();

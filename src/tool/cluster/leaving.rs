@@ -20,7 +20,7 @@ pub(super) fn keep_roles<T, E>(
 ) -> Result<T, E> {
     let forbid = |node: &NodeView| {
         let mut client = Client::connect_within(&node.address, credentials, view::REPORT_TIMEOUT).ok()?;
-        let is_allowed = Client::entry_text(&client.run(&["CONFIG", "GET", DIRECTIVE]).ok()?, DIRECTIVE) == "yes";
+        let is_allowed = client.run(&["CONFIG", "GET", DIRECTIVE]).ok()?.entry_text(DIRECTIVE) == "yes";
         (is_allowed && client.run(&["CONFIG", "SET", DIRECTIVE, "no"]).is_ok()).then_some(client)
     };
     let changed = in_parallel(leaving, forbid);

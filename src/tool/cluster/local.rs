@@ -11,8 +11,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use super::client::Client;
 use super::interrupt::Interrupt;
 use super::members::wait;
@@ -21,6 +19,7 @@ use crate::base::directory;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::base::open_files::{self, Reserve};
 use crate::config::Config;
+use crate::resp::Reply;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
@@ -132,7 +131,7 @@ fn connect(port: u16, dir: &Path) -> Result<Option<Client>, ToolError> {
         first => first.or_else(|_| Client::connect(&address(port), &credentials)).ok(),
     };
     let used_dir = match client.as_mut().map(|client| client.run(&["CONFIG", "GET", "dir"])) {
-        Some(Ok(OwnedFrame::Array(reply))) => reply.get(1).and_then(|dir| dir.to_string()).map(PathBuf::from),
+        Some(Ok(Reply::Array(reply))) => reply.get(1).and_then(Reply::as_str).map(PathBuf::from),
         _ => None,
     };
     if used_dir.is_some() && used_dir == fs::canonicalize(dir.join(port.to_string())).ok() {
@@ -361,7 +360,7 @@ fn wait_for_nodes(
 }
 
 fn page_url(node: &mut Client, dir: &Path) -> Option<String> {
-    let port = Client::entry_text(&node.run(&["CONFIG", "GET", "metrics-port"]).ok()?, "metrics-port");
+    let port = node.run(&["CONFIG", "GET", "metrics-port"]).ok()?.entry_text("metrics-port");
     let url = match local_tls::files(dir) {
         Some(_) => format!("https://{HOST}:{port}/ (the browser needs the certificate: see docs/security.md)"),
         None => format!("http://{HOST}:{port}/"),

@@ -12,8 +12,6 @@ pub(super) mod stray_keys;
 
 use std::time::Duration;
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use self::copies::{COPIES_FILE, CopiesFile};
 use self::stray_keys::StrayKeys;
 use super::client::{Client, split_address};
@@ -24,6 +22,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::cluster::BUS_PORT_OFFSET;
+use crate::resp::Reply;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::types::peer::Product;
@@ -175,17 +174,16 @@ impl<'c> KeyMover<'c> {
 
 /// Returns the client ports of the node `id`, without and with TLS. Servers before Redis 7 name none.
 fn read_ports(client: &mut Client, id: &str) -> [Option<i64>; 2] {
-    let shards = client.run(&["CLUSTER", "SHARDS"]).unwrap_or(OwnedFrame::Null);
-    let mut nodes =
-        Client::items(&shards).iter().filter_map(|shard| Client::entry(shard, "nodes")).flat_map(Client::items);
-    let own = nodes.find(|node| Client::entry_text(node, "id") == id);
-    ["port", "tls-port"].map(|name| Client::integer(Client::entry(own?, name)?))
+    let shards = client.run(&["CLUSTER", "SHARDS"]).unwrap_or(Reply::Null);
+    let mut nodes = shards.items().iter().filter_map(|shard| shard.entry("nodes")).flat_map(Reply::items);
+    let own = nodes.find(|node| node.entry_text("id") == id);
+    ["port", "tls-port"].map(|name| own?.entry(name)?.integer())
 }
 
 /// Returns the value of `tls-cluster`. Without the permission for CONFIG, the default port of the bus shows it.
 fn read_tls_cluster(client: &mut Client, node: &NodeView, ports: [Option<i64>; 2]) -> Option<bool> {
     if let Ok(reply) = client.run(&["CONFIG", "GET", "tls-cluster"]) {
-        return Some(Client::entry_text(&reply, "tls-cluster") == "yes");
+        return Some(reply.entry_text("tls-cluster") == "yes");
     }
     let main_port = node.bus_port.parse::<i64>().ok()? - i64::from(BUS_PORT_OFFSET);
     [false, true].into_iter().find(|has_tls| ports[usize::from(*has_tls)] == Some(main_port))
@@ -224,7 +222,7 @@ impl<'c> Primary<'c> {
         let (info, mut found) = (self.client.text(&["INFO", "keyspace"])?, Vec::new());
         for db in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
             self.client.run(&["SELECT", db])?;
-            if self.client.run(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])? != OwnedFrame::Integer(0) {
+            if self.client.run(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])? != Reply::Integer(0) {
                 found.push(db.to_owned());
             }
         }
@@ -234,7 +232,7 @@ impl<'c> Primary<'c> {
     /// Returns the next keys of a slot in the selected database. `previous` are the keys that the caller has just removed.
     fn next_keys(&mut self, slot: u16, previous: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
         let reply = self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?;
-        let keys: Vec<Vec<u8>> = Client::items(&reply).iter().filter_map(OwnedFrame::as_bytes).map(Vec::from).collect();
+        let keys: Vec<Vec<u8>> = reply.items().iter().filter_map(Reply::as_bytes).map(Vec::from).collect();
         if !keys.is_empty() && keys == previous {
             let address = &self.view.address;
             return Err(format!(
@@ -337,7 +335,7 @@ impl<'c> Primary<'c> {
     /// Returns the payload of a key, or `None` if this node does not have the key.
     fn dump(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, ToolError> {
         match self.ask("DUMP", key) {
-            Ok(OwnedFrame::BulkString(payload)) => Ok(Some(payload)),
+            Ok(Reply::Text(payload)) => Ok(Some(payload)),
             // The source of a move redirects for a key that has expired, or that a client has deleted.
             Err(error) if error.code() != "ASK" => Err(error),
             Ok(_) | Err(_) => Ok(None),
@@ -347,12 +345,12 @@ impl<'c> Primary<'c> {
     /// Returns the Unix time at which a key expires on this node.
     fn expiry_ms(&mut self, key: &[u8]) -> Option<u64> {
         // Redis 6 has no PEXPIRETIME. If the key is gone or the user may not ask, the copy gets no expiry.
-        let left_ms = self.ask("PTTL", key).ok().and_then(|reply| u64::try_from(Client::integer(&reply)?).ok());
+        let left_ms = self.ask("PTTL", key).ok().and_then(|reply| u64::try_from(reply.integer()?).ok());
         left_ms.map(|left_ms| clock::unix_ms() + left_ms)
     }
 
     /// Runs a command on a key, even if this node only imports its slot.
-    fn ask(&mut self, command: &str, key: &[u8]) -> Result<OwnedFrame, ToolError> {
+    fn ask(&mut self, command: &str, key: &[u8]) -> Result<Reply, ToolError> {
         self.client.run(&["ASKING"])?;
         self.client.run(&[command.as_bytes(), key])
     }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::{Client, in_parallel};
 use super::plan::{self, Plan, Shard};
@@ -14,6 +13,7 @@ use super::{Credentials, NodeArguments, mark};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::command_keyspace::MEMORY_SAMPLES;
+use crate::resp::Reply;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 
@@ -222,14 +222,13 @@ fn read_rows(
     let reply = reply.map_err(|error: ToolError| {
         error.with_note(format!("The node does not report the {metric} of its slots.{advice}"))
     })?;
-    let row = |row: &OwnedFrame| {
-        let [OwnedFrame::Integer(slot), fields] = Client::items(row) else { return None };
-        let OwnedFrame::Integer(value) = Client::entry(fields, metric)? else { return None };
+    let row = |row: &Reply| {
+        let [Reply::Integer(slot), fields] = row.items() else { return None };
+        let Reply::Integer(value) = fields.entry(metric)? else { return None };
         Some((u16::try_from(*slot).ok()?, u64::try_from(*value).ok()?))
     };
-    let rows: Option<Vec<_>> = Client::items(&reply).iter().map(row).collect();
-    let mut rows =
-        rows.ok_or(format!("{}: unexpected reply {:?} to CLUSTER SLOT-STATS", primary.address, reply.kind()))?;
+    let rows: Option<Vec<_>> = reply.items().iter().map(row).collect();
+    let mut rows = rows.ok_or(format!("{}: unexpected reply to CLUSTER SLOT-STATS", primary.address))?;
     rows.retain(|(slot, _)| primary.owns(*slot));
     rows.sort_unstable();
     Ok(rows)

@@ -293,9 +293,9 @@ fn move_atomically(
             moves => moves?,
         };
         // The newest move is first.
-        let own = Client::items(&moves).iter().find(|one| Client::entry_text(one, "slot_ranges") == ranges);
+        let own = moves.items().iter().find(|one| one.entry_text("slot_ranges") == ranges);
         let own = own.ok_or("the source has forgotten the move")?;
-        let state = Client::entry_text(own, "state");
+        let state = own.entry_text("state");
         // The source needs any time to send or remove keys. If the target stops meanwhile, the source ends the move.
         if state != last_state || matches!(state.as_str(), "snapshotting" | "cleaning-up") {
             (last_state, progress_ms) = (state, clock::steady_ms());
@@ -303,7 +303,7 @@ fn move_atomically(
         match last_state.as_str() {
             "success" => return Ok(()),
             "failed" => {
-                let reason = Client::entry_text(own, "message");
+                let reason = own.entry_text("message");
                 return Err(format!("the move to {} has failed: {}", target.address, reason.escape_debug()).into());
             }
             "cancelled" => return interrupt.check().and(Err("the move was cancelled".into())),

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 use serde_json::{Value, json};
 
 use super::{Output, text_field};
 use crate::base::clock;
 use crate::base::quoting::quote_if_needed;
+use crate::resp::Reply;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
 use crate::tool::error::ToolError;
@@ -37,7 +37,7 @@ pub(super) fn on_node(visitor: &mut Visitor, input: &Value, work: fn(&mut Client
 }
 
 /// Returns the start of a key or an argument, in the quoting of redis-cli.
-fn shown(word: &OwnedFrame) -> String {
+fn shown(word: &Reply) -> String {
     let bytes = word.as_bytes().unwrap_or_default();
     let (start, rest) = bytes.split_at(bytes.len().min(SHOWN_BYTES_MAX));
     format!("{}{}", quote_if_needed(start), if rest.is_empty() { "" } else { "…" })
@@ -50,11 +50,11 @@ pub(super) fn fail_over(client: &mut Client, _: &Value) -> Output {
 
 pub(super) fn slow_commands(client: &mut Client, _: &Value) -> Output {
     let reply = client.run(&["SLOWLOG", "GET", "25"])?;
-    let rows = Client::items(&reply).iter().filter_map(|entry| {
-        let [_, OwnedFrame::Integer(time), OwnedFrame::Integer(us), words, address, ..] = Client::items(entry) else {
+    let rows = reply.items().iter().filter_map(|entry| {
+        let [_, Reply::Integer(time), Reply::Integer(us), words, address, ..] = entry.items() else {
             return None;
         };
-        let words: Vec<String> = Client::items(words).iter().map(shown).collect();
+        let words: Vec<String> = words.items().iter().map(shown).collect();
         Some(json!({ "time": time, "us": us, "command": words.join(" "), "client": shown(address) }))
     });
     Ok(rows.collect())
@@ -78,9 +78,9 @@ pub(super) fn hot_keys(client: &mut Client, _: &Value) -> Output {
     client.run(&["HOTKEYS", "START", "METRICS", "1", "CPU", "COUNT", &count, "DURATION", &seconds])?;
     std::thread::sleep(Duration::from_secs(HOT_KEY_SECONDS));
     let reply = client.run(&["HOTKEYS", "GET"])?;
-    let keys = Client::items(&reply).first().and_then(|report| Client::entry(report, "by-cpu-time-us"));
-    let pairs = keys.map_or(&[][..], Client::items).chunks_exact(2);
-    Ok(pairs.map(|pair| json!({ "key": shown(&pair[0]), "us": Client::integer(&pair[1]) })).collect())
+    let keys = reply.items().first().and_then(|report| report.entry("by-cpu-time-us"));
+    let pairs = keys.map_or(&[][..], Reply::items).chunks_exact(2);
+    Ok(pairs.map(|pair| json!({ "key": shown(&pair[0]), "us": pair[1].integer() })).collect())
 }
 
 /// Continues a scan of one database, and returns the largest keys of this step.
@@ -95,15 +95,15 @@ pub(super) fn large_keys(client: &mut Client, input: &Value) -> Output {
     let (mut largest, mut measured, deadline_ms) = (Vec::new(), 0, clock::steady_ms() + SCAN_MS);
     loop {
         let reply = client.run(&["SCAN", &cursor, "COUNT", "200"])?;
-        let [next, OwnedFrame::Array(keys)] = Client::items(&reply) else {
+        let [next, Reply::Array(keys)] = reply.items() else {
             return Err(ToolError::Other(format!("{}: unexpected reply to SCAN", client.address())).into());
         };
         let commands: Vec<[&[u8]; 3]> =
             keys.iter().map(|key| [b"MEMORY".as_slice(), b"USAGE", key.as_bytes().unwrap_or_default()]).collect();
         // A key has no size if it is gone, or if the user may not read it.
         for (size, key) in client.run_all(&commands)?.iter().zip(keys) {
-            largest.extend(Client::integer(size).map(|bytes| (Reverse(bytes), shown(key))));
-            measured += u64::from(Client::integer(size).is_some());
+            largest.extend(size.integer().map(|bytes| (Reverse(bytes), shown(key))));
+            measured += u64::from(size.integer().is_some());
         }
         largest.sort_unstable();
         largest.truncate(KEYS_MAX);

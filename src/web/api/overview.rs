@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Map, Value, json};
 
 use super::Output;
 use crate::engine::Engine;
+use crate::resp::Reply;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::cluster::write_error::WriteError;
@@ -111,7 +111,7 @@ fn read_figures(client: &mut Client, is_cluster: bool, with_history: bool) -> Re
     let info: Map<String, Value> = fields.map(|(name, value)| (name.into(), value.into())).collect();
     let commands = [["LATENCY", "HISTOGRAM"], ["CLUSTER", "GETSLOTMIGRATIONS"]];
     let answers = client.run_all(&commands[..if is_cluster { 2 } else { 1 }])?;
-    let moves = answers.get(1).map_or(&[][..], Client::items).iter().filter_map(running_export);
+    let moves = answers.get(1).map_or(&[][..], Reply::items).iter().filter_map(running_export);
     let write_problem = WriteError::of(&text).map(
         |error| json!({ "code": error.code(), "what": error.describe(client.address()), "remedy": error.remedy() }),
     );
@@ -127,7 +127,7 @@ fn read_figures(client: &mut Client, is_cluster: bool, with_history: bool) -> Re
 }
 
 /// Returns the number of calls up to each bound, and then the number of all calls.
-fn latency_counts(reply: &OwnedFrame) -> Vec<i64> {
+fn latency_counts(reply: &Reply) -> Vec<i64> {
     let mut sums = vec![0; BUCKET_COUNT + 1];
     for histogram in replies::histograms(reply).filter(|histogram| !is_background(histogram.command)) {
         sums.iter_mut()
@@ -137,8 +137,8 @@ fn latency_counts(reply: &OwnedFrame) -> Vec<i64> {
     sums
 }
 
-fn running_export(entry: &OwnedFrame) -> Option<Value> {
-    let text = |name| Client::entry_text(entry, name);
+fn running_export(entry: &Reply) -> Option<Value> {
+    let text = |name| entry.entry_text(name);
     (move_outcome(entry) == "running" && text("operation") == "EXPORT").then(|| {
         json!({
             "target": text("target_node"),

@@ -7,12 +7,11 @@ mod info;
 mod limits;
 mod names;
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use self::exposition::{Exposition, Kind};
 use self::info::Info;
 use super::replies::{self, CommandHistogram, MOVE_OUTCOMES, entry_number, move_outcome};
 use crate::engine::Engine;
+use crate::resp::Reply;
 use crate::tool::cluster::client::Client;
 use crate::tool::error::ToolError;
 
@@ -41,13 +40,13 @@ pub(super) fn scrape(client: &mut Client, engine: &Engine) -> Result<String, Too
     add_histograms(&mut out, histograms, &info);
     add_spikes(&mut out, spikes);
     add_slow_log(&mut out, slow_count, slow);
-    if let [OwnedFrame::Array(moves)] = moves {
+    if let [Reply::Array(moves)] = moves {
         add_moves(&mut out, moves);
     }
     Ok(out.finish())
 }
 
-fn add_histograms(out: &mut Exposition, reply: &OwnedFrame, info: &Info<'_>) {
+fn add_histograms(out: &mut Exposition, reply: &Reply, info: &Info<'_>) {
     const NAME: &str = "redis_commands_latencies_usec";
     let bounds = replies::bucket_bounds_us().map(|bound| bound.to_string());
     for CommandHistogram { command, calls, counts } in replies::histograms(reply) {
@@ -59,9 +58,9 @@ fn add_histograms(out: &mut Exposition, reply: &OwnedFrame, info: &Info<'_>) {
     }
 }
 
-fn add_spikes(out: &mut Exposition, reply: &OwnedFrame) {
-    for spike in Client::items(reply) {
-        if let [event, OwnedFrame::Integer(time), OwnedFrame::Integer(ms), ..] = Client::items(spike) {
+fn add_spikes(out: &mut Exposition, reply: &Reply) {
+    for spike in reply.items() {
+        if let [event, Reply::Integer(time), Reply::Integer(ms), ..] = spike.items() {
             let labels = [("event_name", event.as_str().unwrap_or_default())];
             out.add("redis_latency_spike_last", &labels, time);
             out.add("redis_latency_spike_duration_seconds", &labels, *ms as f64 / 1e3);
@@ -69,13 +68,13 @@ fn add_spikes(out: &mut Exposition, reply: &OwnedFrame) {
     }
 }
 
-fn add_slow_log(out: &mut Exposition, count: &OwnedFrame, newest: &OwnedFrame) {
-    if let Some(count) = Client::integer(count) {
+fn add_slow_log(out: &mut Exposition, count: &Reply, newest: &Reply) {
+    if let Some(count) = count.integer() {
         out.add("redis_slowlog_length", &[], count);
     }
-    if let OwnedFrame::Array(entries) = newest {
-        let (id, us) = match entries.first().map(Client::items) {
-            Some([OwnedFrame::Integer(id), _, OwnedFrame::Integer(us), ..]) => (*id, *us),
+    if let Reply::Array(entries) = newest {
+        let (id, us) = match entries.first().map(Reply::items) {
+            Some([Reply::Integer(id), _, Reply::Integer(us), ..]) => (*id, *us),
             _ => (0, 0),
         };
         out.add("redis_slowlog_last_id", &[], id);
@@ -83,9 +82,9 @@ fn add_slow_log(out: &mut Exposition, count: &OwnedFrame, newest: &OwnedFrame) {
     }
 }
 
-fn add_moves(out: &mut Exposition, moves: &[OwnedFrame]) {
+fn add_moves(out: &mut Exposition, moves: &[Reply]) {
     for operation in ["export", "import"] {
-        let own = moves.iter().filter(|one| Client::entry_text(one, "operation").eq_ignore_ascii_case(operation));
+        let own = moves.iter().filter(|one| one.entry_text("operation").eq_ignore_ascii_case(operation));
         let outcomes: Vec<&str> = own.map(move_outcome).collect();
         for state in MOVE_OUTCOMES {
             let count = outcomes.iter().filter(|outcome| **outcome == state).count();

@@ -17,7 +17,7 @@ use std::time::Duration;
 use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::timeout;
 
@@ -34,7 +34,7 @@ use crate::cluster::{Input, LinkId, wire};
 use crate::engine::Engine;
 use crate::engine::cluster::actions::LinkTask;
 use crate::engine::cluster::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
-use crate::net::socket::connect_from;
+use crate::net::client::Dialer;
 use crate::tls::{AsyncStream, Stream};
 
 /// Timeout of a connection attempt: half of the node timeout, limited to this range.
@@ -235,7 +235,7 @@ impl Links {
     async fn connect(self, link: LinkId, address: NodeAddress, hostname: String) {
         let half_ms = self.engine.config.load().cluster_node_timeout as u64 / 2;
         let limit = Duration::from_millis(half_ms.clamp(*CONNECT_MS.start(), *CONNECT_MS.end()));
-        let connected = timeout(limit, self.open_stream(&address, &hostname)).await;
+        let connected = timeout(limit, self.open_stream(&address, &hostname, limit)).await;
         self.connecting.borrow_mut().remove(&link);
         match connected {
             Ok(Ok(stream)) => {
@@ -248,24 +248,11 @@ impl Links {
     }
 
     /// Connects to the address of a node. Without an address, looks up its hostname.
-    async fn open_stream(&self, address: &NodeAddress, hostname: &str) -> io::Result<AsyncStream> {
+    async fn open_stream(&self, address: &NodeAddress, hostname: &str, limit: Duration) -> io::Result<AsyncStream> {
         let host = if address.ip.is_empty() { hostname } else { &address.ip };
-        let mut last = io::Error::from(io::ErrorKind::NotFound);
-        for candidate in lookup_host((host, address.bus_port)).await? {
-            match self.connect_to(candidate).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    }
-
-    async fn connect_to(&self, address: SocketAddr) -> io::Result<AsyncStream> {
-        let config = self.engine.config.load();
-        let socket = connect_from(&config.bind_source_addr, address).await?;
-        let _ = socket.set_nodelay(true);
-        let stream = self.engine.tls.connector(config.tls_cluster)?.connect("", socket).await;
-        stream.inspect_err(|error| self.log_handshake_error(&address.to_string(), error))
+        let dialer = Dialer::of_server(&self.engine, self.engine.config.load().tls_cluster, limit)?;
+        let stream = dialer.dial(host, address.bus_port).await;
+        stream.inspect_err(|error| self.log_handshake_error(&format!("{host}:{}", address.bus_port), error))
     }
 
     fn add(&self, id: LinkId, stream: AsyncStream) {

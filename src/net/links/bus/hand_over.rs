@@ -6,17 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::ClusterState;
 use crate::cluster::manual_failover::HandoverRequest;
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
-use crate::net::links::own_password;
-use crate::replication::replica::auth_words;
-use crate::resp::write_command;
+use crate::net::client::{ClientError, Fault};
+use crate::net::links::peer;
+use crate::resp::ReplyLimits;
 
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
@@ -57,35 +55,21 @@ pub(super) async fn force_failover(engine: Arc<Engine>, replica: NodeAddress) {
     }
 }
 
-/// Logs in as the replication user, and sends each command after the reply to the previous one. Each reply must be one line.
+/// Logs in as the replication user, and sends each command after the reply to the previous one. The caller limits the time.
 ///
 /// Only the last reply decides, because the last command can succeed although AUTH or PING has failed.
 async fn send_commands(engine: &Engine, replica: &NodeAddress, commands: &[&[&str]]) -> Result<(), String> {
-    let config = engine.config.load();
-    let mut requests: Vec<Vec<u8>> = commands.iter().map(|words| encode(words)).collect();
-    if let Some(words) = auth_words(&config.masteruser, &config.masterauth) {
-        requests.insert(0, encode(&words));
-    }
-    let failed = |error: std::io::Error| error.to_string();
-    let socket = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
-    let tls = engine.tls.connector(config.tls_replication).map_err(failed)?;
-    let mut socket = BufReader::new(tls.connect(&replica.ip, socket).await.map_err(failed)?);
-    own_password::log_in(engine, (&replica.ip, replica.port), &mut socket).await.map_err(failed)?;
-    let mut replies = socket.lines();
-    let mut errors = Vec::new();
-    for request in requests {
-        replies.get_mut().write_all(&request).await.map_err(failed)?;
-        match replies.next_line().await.map_err(failed)? {
-            Some(line) if line.starts_with('-') => errors.push(line),
-            Some(_) => errors.clear(),
-            None => return Err("the connection was closed".to_owned()),
+    let failed = |error: ClientError| peer::explain_opening(&error.into());
+    let mut connection = peer::open(engine, (&replica.ip, replica.port), Duration::MAX).await.map_err(failed)?;
+    let mut errors = match peer::send_masterauth(engine, &mut connection).await {
+        Err(ClientError::NotSent(Fault::Refused(text))) => vec![format!("-{text}")],
+        other => other.map(|()| Vec::new()).map_err(failed)?,
+    };
+    for words in commands {
+        match connection.call(words, ReplyLimits::LINE).await.map_err(failed)?.error() {
+            Some(text) => errors.push(format!("-{text}")),
+            None => errors.clear(),
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(errors.join(" ")) }
-}
-
-fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut request = Vec::new();
-    write_command(&mut request, words);
-    request
 }

@@ -1,6 +1,6 @@
 //! The connection of a source to its target. `persistence::slot_sender` decides what it sends.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, Read};
 use std::net::Shutdown;
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ const CLOSE_POLL: Duration = Duration::from_millis(50);
 /// Runs until the move ends or an error occurs.
 pub(super) fn run(engine: &Engine, service: &PersistenceService, export: &Export) -> io::Result<()> {
     let name = export.establish.name;
-    let input = peer::connect(engine, &export.address, &SyncCommand::Establish(export.establish.clone()).encode())?;
-    let stream = input.get_ref().try_clone()?;
+    let establish = SyncCommand::Establish(export.establish.clone()).encode();
+    let (stream, first_bytes) = peer::begin_move(engine, &export.address, &establish)?.take_over_blocking()?;
     stream.socket.set_write_timeout(Some(CLOSE_POLL))?;
     let send_slots = || {
         let mut sender = SlotSender::begin(engine, service, export, &mut &stream)?;
@@ -31,7 +31,9 @@ pub(super) fn run(engine: &Engine, service: &PersistenceService, export: &Export
         io::Result::Ok(())
     };
     std::thread::scope(|scope| {
-        let read = || engine.report_move_event(name, MoveEvent::Broken(read_signals(engine, name, input)));
+        let read = || {
+            engine.report_move_event(name, MoveEvent::Broken(read_signals(engine, name, first_bytes.chain(&stream))))
+        };
         std::thread::Builder::new().name("slot-signals".into()).spawn_scoped(scope, read)?;
         let _end = SocketEnd(&stream);
         match memory::run_job(send_slots) {
@@ -55,15 +57,11 @@ impl Drop for SocketEnd<'_> {
 }
 
 /// Reports the signals of the target. Returns why the connection has ended.
-fn read_signals(engine: &Engine, name: MoveName, mut socket: BufReader<BlockingStream>) -> String {
-    let mut input = Vec::new();
+fn read_signals(engine: &Engine, name: MoveName, mut socket: impl Read) -> String {
+    let (mut input, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
-        match socket.fill_buf() {
-            Ok(bytes) if !bytes.is_empty() => {
-                let count = bytes.len();
-                input.extend_from_slice(bytes);
-                socket.consume(count);
-            }
+        match socket.read(&mut buffer) {
+            Ok(count @ 1..) => input.extend_from_slice(&buffer[..count]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return TARGET_SILENT.into(),
             Ok(_) | Err(_) => return TARGET_LOST.into(),

@@ -21,7 +21,7 @@ use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::engine::cluster::actions::MoveJob;
 use crate::persistence::service::PersistenceService;
-use crate::resp::write_command;
+use crate::resp::encode_command;
 
 /// Time between two checks if the log is on the disk, in case the log was replaced.
 const SYNC_POLL: Duration = Duration::from_millis(100);
@@ -84,9 +84,7 @@ fn spawn(
 
 /// Asks the owner of the slots to move them to this node.
 fn request(engine: &Engine, address: &NodeAddress, words: &[String]) -> io::Result<()> {
-    let mut command = Vec::new();
-    write_command(&mut command, words);
-    peer::connect(engine, address, &command).map(drop)
+    peer::begin_move(engine, address, &encode_command(words)).map(drop)
 }
 
 struct ThreadWaker(Thread);

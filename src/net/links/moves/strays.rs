@@ -1,6 +1,5 @@
 //! Does the tasks for stray keys, each on a thread of its own. `cluster::moves::stray_keys` decides them.
 
-use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -43,10 +42,11 @@ fn run(engine: &Engine, service: &PersistenceService, task: StrayTask) {
 }
 
 fn ask(engine: &Engine, owner: &NodeAddress, slots: SlotSet) -> Finding {
-    let slots_with_keys = engine.slots_with_keys(&slots);
-    let reply = match (!slots_with_keys.is_empty()).then(|| peer::read_nodes(engine, owner)) {
+    let (slots_with_keys, to) = (engine.slots_with_keys(&slots), (owner.ip.as_str(), owner.port));
+    let reply = match (!slots_with_keys.is_empty()).then(|| peer::read_nodes(engine, to)) {
         Some(Ok(text)) => OwnerReply::Nodes(text),
-        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
+        Some(Err(fault)) if peer::is_permanent(&fault) => {
+            let error = peer::explain(to, &fault);
             tracing::warn!("{}:{} does not say if it moves slots to this node. {error}", owner.ip, owner.port);
             OwnerReply::Refusal
         }

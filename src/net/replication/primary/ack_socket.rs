@@ -38,7 +38,7 @@ impl ConnectAttempt<'_> {
             return Ok(OfferResult::Unsupported);
         };
         let mut socket = self.connect().await?;
-        self.send(&mut socket, &commands).await?;
+        socket.send(&commands).await?;
         loop {
             match offer.handle_line(&self.read_line(&mut socket).await?)? {
                 None => {}
@@ -46,7 +46,7 @@ impl ConnectAttempt<'_> {
                 Some(refusal) => return Ok(refusal),
             }
         }
-        let socket = socket.into_inner().into_blocking().map_err(LinkError::Socket)?;
+        let (socket, _) = socket.take_over().map_err(LinkError::Socket)?;
         link.send_request(|requests| requests.ack_socket = Some(socket));
         Ok(OfferResult::Accepted)
     }

@@ -7,9 +7,10 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::ConnectAttempt;
 use super::keepalive::Keepalive;
-use super::{ConnectAttempt, PrimarySocket};
 use crate::base::clock;
+use crate::net::client::Connection;
 use crate::persistence::service::SyncOffer;
 use crate::replication::incoming_sync::IncomingSync;
 use crate::replication::link_error::LinkError;
@@ -25,7 +26,7 @@ impl ConnectAttempt<'_> {
     /// replication stream that were read from it already.
     pub(super) async fn receive_full_sync(
         &self,
-        mut socket: PrimarySocket,
+        mut socket: Connection,
         id: &str,
         offset: u64,
         exactness: Exactness,
@@ -36,11 +37,8 @@ impl ConnectAttempt<'_> {
             }
         };
         let failed = LinkError::Socket;
-        let buffered = socket.buffer().to_vec();
-        let stream = socket.into_inner().into_blocking().map_err(failed)?;
-        let socket = &stream.socket;
-        socket.set_nonblocking(false).map_err(failed)?;
-        socket.set_read_timeout(Some(CANCEL_POLL)).and(socket.set_write_timeout(Some(CANCEL_POLL))).map_err(failed)?;
+        socket.timeout = CANCEL_POLL;
+        let (stream, buffered) = socket.take_over_blocking().map_err(failed)?;
         let offer = SyncOffer { generation: self.generation, replication_id: id, total_bytes: incoming.total_bytes };
         let mut source = SyncSource { attempt: self, buffered: &buffered, stream: &stream, incoming, failure: None };
         let keepalive = Keepalive::start(&stream, b"\n".to_vec()).map_err(failed)?;
@@ -53,7 +51,7 @@ impl ConnectAttempt<'_> {
             return Err(LinkError::Outdated);
         }
         let first_bytes = source.buffered.to_vec();
-        socket.set_nonblocking(true).map_err(failed)?;
+        stream.socket.set_nonblocking(true).map_err(failed)?;
         Ok((stream, first_bytes))
     }
 }

@@ -3,13 +3,14 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::net::Shutdown;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use socket2::SockRef;
 
+use super::ConnectAttempt;
 use super::keepalive::Keepalive;
-use super::{ConnectAttempt, PrimarySocket};
 use crate::engine::temporary_files::temporary_file;
+use crate::net::client::{Connection, Fault};
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;
@@ -19,27 +20,22 @@ use crate::replication::slot_copy::{CopyDecoder, Frame};
 
 /// The second connection of a rewind, and the temporary files.
 struct Transfer {
-    copy_socket: PrimarySocket,
+    copy_socket: Connection,
     files: RewindFiles<File>,
 }
 
 impl ConnectAttempt<'_> {
     /// Rewinds, after the primary has agreed to continue at the branch. `id` is its replication id.
-    pub(super) async fn rewind(
-        &self,
-        socket: &mut PrimarySocket,
-        plan: &RewindPlan,
-        id: &str,
-    ) -> Result<(), LinkError> {
+    pub(super) async fn rewind(&self, socket: &mut Connection, plan: &RewindPlan, id: &str) -> Result<(), LinkError> {
         let (engine, offset, slots) = (&self.link.engine, plan.branch.point.offset, plan.copied.len());
         tracing::info!("Rewinding to the offset {offset}. Slots to copy: {slots}");
         // After PSYNC, the primary closes a link without acknowledgements. So repeat the offset that PSYNC has sent.
-        let _keepalive = Keepalive::start(socket.get_ref(), ack_command(offset, 0)).map_err(LinkError::Socket)?;
+        let _keepalive = Keepalive::start(socket.stream(), ack_command(offset, 0)).map_err(LinkError::Socket)?;
         let outcome = self.run_rewind(socket, Rewind::start(plan.clone(), id)).await;
         engine.end_rewind(self.generation, outcome)
     }
 
-    async fn run_rewind(&self, socket: &mut PrimarySocket, mut rewind: Rewind) -> Result<(), LinkError> {
+    async fn run_rewind(&self, socket: &mut Connection, mut rewind: Rewind) -> Result<(), LinkError> {
         let (engine, service, mut transfer) = (&self.link.engine, &self.link.service, None);
         loop {
             match (rewind.step(), &mut transfer) {
@@ -75,11 +71,11 @@ impl ConnectAttempt<'_> {
     }
 
     /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
-    async fn request_copy(&self, plan: &RewindPlan) -> Result<(PrimarySocket, History, StreamPoint), LinkError> {
+    async fn request_copy(&self, plan: &RewindPlan) -> Result<(Connection, History, StreamPoint), LinkError> {
         let mut socket = self.connect().await?;
         let (mut handshake, mut commands) = self.link.engine.begin_copy_handshake(plan);
         loop {
-            self.send(&mut socket, &commands).await?;
+            socket.send(&commands).await?;
             match handshake.handle_copy_line(&self.read_line(&mut socket).await?)? {
                 CopyAction::Send(more) => commands = more,
                 CopyAction::Receive { primary_history, position } => return Ok((socket, primary_history, position)),
@@ -102,18 +98,19 @@ impl ConnectAttempt<'_> {
             }
         }
         // An error means that the connection is closed already.
-        let _ = socket.shutdown().await;
+        let _ = SockRef::from(&socket.stream().socket).shutdown(Shutdown::Write);
         Ok(())
     }
 
     /// Copies exactly `bytes` from the socket to `to`.
-    async fn receive(&self, socket: &mut PrimarySocket, mut bytes: u64, to: &mut impl Write) -> Result<(), LinkError> {
+    async fn receive(&self, socket: &mut Connection, mut bytes: u64, to: &mut impl Write) -> Result<(), LinkError> {
         while bytes > 0 {
-            let received = match timeout(self.timeout(), socket.fill_buf()).await {
-                Err(_) => Err(LinkError::Silent),
-                Ok(Ok([])) => Err(LinkError::Closed),
-                Ok(filled) => filled.map_err(LinkError::Socket),
-            }?;
+            socket.timeout = self.timeout();
+            let received = socket.peek().await.map_err(|error| match Fault::from(error) {
+                fault if fault.is_timeout() => LinkError::Silent,
+                Fault::Read(error) => LinkError::Socket(error),
+                _ => LinkError::Closed,
+            })?;
             let count = bytes.min(received.len() as u64) as usize;
             to.write_all(&received[..count]).map_err(RewindError::Disk)?;
             socket.consume(count);

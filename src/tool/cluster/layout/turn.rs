@@ -81,7 +81,7 @@ impl Link<'_> {
     /// Returns `None` if the last call of [`Link::set_name`] has failed.
     fn read_clients(&self) -> Option<Result<ClientList, ToolError>> {
         self.client.lock().as_mut().map(|client| {
-            let own_id = Client::integer(&client.run(&["CLIENT", "ID"])?);
+            let own_id = client.run(&["CLIENT", "ID"])?.integer();
             Ok(ClientList { own_id, text: client.text(&["CLIENT", "LIST", "TYPE", "normal"])? })
         })
     }

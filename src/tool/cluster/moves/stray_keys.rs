@@ -1,10 +1,9 @@
 //! Finds the keys that a primary has in closed slots of other shards. Clients may have deleted these keys on the owner,
 //! and they would return if their slot moved to that primary. Cairn removes such keys itself, but Redis and Valkey do not.
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
-
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::resp::Reply;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::error::ToolError;
@@ -44,7 +43,7 @@ impl StrayKeys {
         let (foreign, mut found) = (SlotSet::all().without(&used).iter().collect::<Vec<_>>(), StrayKeys::default());
         for slots in foreign.chunks(SLOTS_PER_REQUEST) {
             let counts = run_transaction(client, slots.iter().copied().map(count_command))?.unwrap_or_default();
-            for (slot, count) in slots.iter().zip(counts.iter().map(Client::integer)) {
+            for (slot, count) in slots.iter().zip(counts.iter().map(Reply::integer)) {
                 found.count += count.unwrap_or(0);
                 found.slots.extend((count > Some(0)).then_some(*slot));
             }
@@ -58,7 +57,7 @@ impl StrayKeys {
         let first = ["CLUSTER INFO", "DBSIZE"].map(String::from);
         let replies = run_transaction(client, first.into_iter().chain(used.iter().map(count_command))).ok()??;
         let [state, total, counts @ ..] = &replies[..] else { return None };
-        let count = Client::integer(total)? - counts.iter().map(Client::integer).sum::<Option<i64>>()?;
+        let count = total.integer()? - counts.iter().map(Reply::integer).sum::<Option<i64>>()?;
         let state = state.as_str()?;
         let is_idle = [ACTIVE_TASKS, "cluster_slot_migration_active_trim_running"]
             .iter()
@@ -81,7 +80,7 @@ impl StrayKeys {
             let replies = run_transaction(client, slots.iter().flat_map(count_while_open))?;
             let replies = replies.ok_or_else(|| format!("{} refuses CLUSTER SETSLOT", client.address()))?;
             for (slot, replies) in slots.iter().zip(replies.chunks_exact(3)) {
-                found.extend((Client::integer(&replies[1]) > Some(0)).then_some(*slot));
+                found.extend((replies[1].integer() > Some(0)).then_some(*slot));
             }
         }
         Ok(found)
@@ -94,9 +93,8 @@ fn count_command(slot: SlotId) -> String {
 
 /// Returns true if Valkey takes part in an atomic move. Redis does not know the command.
 fn has_running_move(client: &mut Client) -> bool {
-    let is_running =
-        |one: &OwnedFrame| !matches!(Client::entry_text(one, "state").as_str(), "success" | "failed" | "cancelled");
-    client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]).is_ok_and(|moves| Client::items(&moves).iter().any(is_running))
+    let is_running = |one: &Reply| !matches!(one.entry_text("state").as_str(), "success" | "failed" | "cancelled");
+    client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]).is_ok_and(|moves| moves.items().iter().any(is_running))
 }
 
 /// Returns the slots that a node owns or has open.
@@ -106,14 +104,11 @@ fn read_slots(client: &mut Client) -> Result<SlotSet, ToolError> {
 }
 
 /// Runs commands at one moment, and returns their replies. Returns `None` if the server refuses one of them.
-fn run_transaction(
-    client: &mut Client,
-    lines: impl Iterator<Item = String>,
-) -> Result<Option<Vec<OwnedFrame>>, ToolError> {
+fn run_transaction(client: &mut Client, lines: impl Iterator<Item = String>) -> Result<Option<Vec<Reply>>, ToolError> {
     let lines: Vec<String> = ["MULTI".to_owned()].into_iter().chain(lines).chain(["EXEC".to_owned()]).collect();
     let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
     match client.run_all(&commands)?.pop() {
-        Some(OwnedFrame::Array(replies)) => Ok(Some(replies)),
+        Some(Reply::Array(replies)) => Ok(Some(replies)),
         _ => Ok(None),
     }
 }

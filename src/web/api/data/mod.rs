@@ -6,7 +6,6 @@
 mod batch;
 mod byte_string;
 mod exchange;
-mod reply;
 mod run;
 mod scan;
 

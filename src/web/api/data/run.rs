@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::batch::{Batch, Words};
-use super::exchange::{Expected, Replies, exchange};
-use super::reply::{Reply, Stop};
+use super::exchange::{Expected, Replies, exchange, reply_to_json, stop_name};
 use crate::execution::CommandLookup;
+use crate::resp::Reply;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::web::api::{Output, text_field};
@@ -51,8 +51,8 @@ pub(in crate::web::api) fn command_docs(visitor: &mut Visitor, _: &Value) -> Out
 }
 
 fn to_json(address: &str, replies: &Replies) -> Value {
-    let mut output = json!({ "address": address, "stop": replies.stop.map(Stop::name) });
-    output["replies"] = replies.items.iter().map(Reply::to_json).collect();
+    let mut output = json!({ "address": address, "stop": replies.stop.as_ref().map(stop_name) });
+    output["replies"] = replies.items.iter().map(reply_to_json).collect();
     output
 }
 
@@ -103,14 +103,17 @@ fn parse_redirect(reply: &Reply) -> Option<Redirect<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::reply::ReplyReader;
     use super::*;
+    use crate::resp::ReplyLimits;
+    use crate::resp::reply_parser::ReplyParser;
 
     #[test]
     fn a_redirect_is_followed_only_if_nothing_has_run() {
         let is_ask = |is_transaction, text: &str| {
             let batch = Batch { commands: Vec::new(), slot: None, expected: Expected::OneForEach, is_transaction };
-            let replies = Replies { items: ReplyReader::new(text.as_bytes(), 9).collect(), stop: None };
+            let (mut parser, mut input) = (ReplyParser::new(ReplyLimits::uncut(999, 9)), text.as_bytes());
+            let items = std::iter::from_fn(|| parser.parse(&mut input).unwrap()).collect();
+            let replies = Replies { items, stop: None };
             redirect_of(&batch, &replies).map(|redirect| redirect.is_ask)
         };
         assert_eq!(is_ask(false, "-MOVED 1 a:1\r\n-MOVED 1 a:1\r\n"), Some(false));

@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use super::byte_string;
-use super::exchange::{Expected, Replies, exchange};
-use super::reply::{Reply, Stop};
+use super::exchange::{Expected, Replies, exchange, reply_to_json};
 use crate::base::clock;
 use crate::base::quoting::escape;
+use crate::net::client::Fault;
+use crate::resp::Reply;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::error::ToolError;
@@ -34,14 +35,16 @@ const FACTS: [&[&[u8]]; 3] = [&[b"TYPE"], &[b"PTTL"], &[b"MEMORY", b"USAGE"]];
 enum ScanError {
     Command(ToolError),
     /// The address of the node, and the reason why its reply is incomplete.
-    Incomplete(String, Stop),
+    Incomplete(String, Fault),
 }
 
 impl fmt::Display for ScanError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ScanError::Command(error) => error.fmt(formatter),
-            ScanError::Incomplete(address, Stop::Size) => write!(formatter, "{address} has keys with too long names"),
+            ScanError::Incomplete(address, Fault::TooLarge) => {
+                write!(formatter, "{address} has keys with too long names")
+            }
             ScanError::Incomplete(address, _) => write!(formatter, "{address} does not answer"),
         }
     }
@@ -141,11 +144,11 @@ impl Search<'_> {
         }
         let parts = match run_whole(client, &[words])?.pop() {
             Some(Reply::Error(text)) => return Err(client.refusal(escape(&text, &[]).into_owned()).into()),
-            Some(Reply::Array { items, .. }) => <[Reply; 2]>::try_from(items).ok(),
+            Some(Reply::Array(items)) => <[Reply; 2]>::try_from(items).ok(),
             _ => None,
         };
-        let Some([Reply::Text { start: next, .. }, Reply::Array { items, .. }]) = parts else {
-            return Err(ScanError::Incomplete(client.address().into(), Stop::Invalid));
+        let Some([Reply::Text(next), Reply::Array(items)]) = parts else {
+            return Err(ScanError::Incomplete(client.address().into(), Fault::Invalid));
         };
         names.extend(items);
         Ok(String::from_utf8_lossy(&next).into_owned())
@@ -154,13 +157,13 @@ impl Search<'_> {
 
 /// Returns each name with the replies to [`FACTS`]. A name that is cut has none.
 fn describe(client: &mut Client, names: &[Reply]) -> Result<Vec<Value>, ScanError> {
-    let whole_names = names.iter().filter_map(Reply::bytes);
+    let whole_names = names.iter().filter_map(Reply::as_bytes);
     let commands: Vec<_> = whole_names.flat_map(|name| FACTS.map(|words| [words, &[name]].concat())).collect();
     let replies = run_whole(client, &commands)?;
     let mut facts = replies.chunks(FACTS.len());
     let describe_one = |name: &Reply| {
-        let own = name.bytes().and_then(|_| facts.next()).unwrap_or_default();
-        json!({ "name": name.to_json(), "facts": own.iter().map(Reply::to_json).collect::<Value>() })
+        let own = name.as_bytes().and_then(|_| facts.next()).unwrap_or_default();
+        json!({ "name": reply_to_json(name), "facts": own.iter().map(reply_to_json).collect::<Value>() })
     };
     Ok(names.iter().map(describe_one).collect())
 }
