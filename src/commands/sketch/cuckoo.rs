@@ -221,7 +221,7 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let is_removed = filter.remove(args[2]);
         (is_removed.into(), reply.boolean(is_removed))
     });
-    removed.unwrap_or_default().ok_or(ReplyError::new("Not found"))
+    removed.or_else(missing_if_wrong_type)?.ok_or(ReplyError::new("Not found"))
 }
 
 /// CF.COMPACT key
@@ -230,7 +230,7 @@ pub fn compact(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         filter.compact();
         (1, reply.ok())
     });
-    compacted.unwrap_or_default().ok_or(ReplyError::new("Cuckoo filter was not found"))
+    compacted.or_else(missing_if_wrong_type)?.ok_or(ReplyError::new("Cuckoo filter was not found"))
 }
 
 /// CF.INFO key

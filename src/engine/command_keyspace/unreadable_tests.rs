@@ -25,7 +25,7 @@ fn a_command_that_needs_the_value_fails_and_changes_nothing() {
         ("JSON.SET k $ [1]", "JSON.GET k, JSON.MGET x k $, JSON.TYPE k, JSON.ARRAPPEND k $ 2, JSON.SET k $[0] 2"),
         ("TS.ADD k 1 1 LABELS a b", "TS.GET k, TS.ADD k 2 2, TS.INCRBY k 1, TS.DEL k 0 9, TS.MGET FILTER a=b"),
         ("BF.ADD k a", "BF.EXISTS k a, BF.MEXISTS k a, BF.ADD k b"),
-        ("CF.ADD k a", "CF.EXISTS k a, CF.MEXISTS k a, CF.COUNT k a, CF.DEL k a"),
+        ("CF.ADD k a", "CF.EXISTS k a, CF.MEXISTS k a, CF.COUNT k a, CF.DEL k a, CF.COMPACT k"),
         ("VADD k VALUES 2 1 1 a", "VCARD k, VREM k a"),
     ] {
         let mut server = TestServer::new();
