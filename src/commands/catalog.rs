@@ -10,7 +10,6 @@ use crate::cluster::NodeId;
 use crate::cluster::coverage::Layout;
 use crate::engine::catalog::Catalog;
 use crate::engine::catalog::effects::CatalogEffects;
-use crate::execution::effects::log_stopped_error;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::indexer::INDEXED_DB;
@@ -29,7 +28,7 @@ pub(super) fn change_catalog(
     change(&mut new).map_err(|reply| ReplyError::Bytes(reply.into_bytes()))?;
     if cx.keyspace.pending_effects.are_logged() {
         let effects = CatalogEffects::between(&old, &new);
-        cx.keyspace.add_catalog_effects(&engine.catalog, &effects).map_err(|error| log_stopped_error(cx, error))?;
+        cx.keyspace.add_catalog_effects(&engine.catalog, &effects);
         cx.session.awaits_disk = true;
     }
     let new = Arc::new(new);

@@ -24,7 +24,7 @@ use crate::engine::messages::notify::{GENERIC, NEW};
 use crate::engine::persistence_state::JobKind;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::{log_stopped_error, reserve_log_space};
+use crate::execution::effects::log_stopped_error;
 use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::indexer::INDEXED_DB;
@@ -148,8 +148,8 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
     Ok(true)
 }
 
-/// Returns the effect of copying the key `args[1]` to the key `args[2]` in `db`, and reserves log space for it. Each
-/// slot has its own log, so the log of another slot needs the whole value.
+/// Returns the effect of copying the key `args[1]` to the key `args[2]` in `db`. Each slot has its own log,
+/// so the log of another slot needs the whole value.
 ///
 /// `links` has the links that a time series keeps under its new name. Such a series is always logged as a whole value,
 /// because a replay cannot lock the slots of linked keys.
@@ -168,8 +168,6 @@ fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex, links: Option<&Link
             rebuild_effect(copy.view(), db, to)
         }
     };
-    let link_bytes = links.map_or(0, |links| links.rename_log_bytes(from, to));
-    reserve_log_space(cx, args, link_bytes + commands.iter().map(EffectCommand::log_bytes).sum::<usize>())?;
     Ok(Effect::LogCommands(commands))
 }
 
@@ -320,7 +318,7 @@ fn reserve_for_flush(
     slots: impl Iterator<Item = SlotId>,
     databases: std::ops::Range<DbIndex>,
 ) -> CommandResult {
-    cx.keyspace.reserve_log_space_by_slot(slots, databases).map_err(|error| log_stopped_error(cx, error))?;
+    cx.keyspace.reserve_for_flush(slots, databases).map_err(|error| log_stopped_error(cx, error))?;
     // `flush` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
     Ok(())
@@ -399,7 +397,6 @@ pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let second = reader.next_i32_or(ReplyError::new("ERR invalid second DB index"));
     let (first, second) = (reader.check_database(first, databases), reader.check_database(second, databases));
     reader.finish()?;
-    cx.keyspace.reserve_log_space_by_slot(SlotId::all(), 0..databases).map_err(|error| log_stopped_error(cx, error))?;
     // `swap` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
     cx.keyspace.swap(first, second);

@@ -212,8 +212,10 @@ pub struct PersistenceState {
     pub last_save_seconds: AtomicI64,
     /// Number of changes to the data set at the time of the last save.
     pub changes_at_last_save: AtomicU64,
-    /// Delay of each write of a client while checkpoints are slower than the writes. 0 means no delay.
+    /// Longest delay of a write while checkpoints are slower than the writes. 0 means no delay.
     write_delay_ms: AtomicU64,
+    /// The turn of the last delayed write, in microseconds of [`clock::steady_ms`].
+    last_turn_us: AtomicU64,
 }
 
 /// A task for the background thread.
@@ -283,7 +285,7 @@ impl PersistenceState {
         *self.log_status.lock() = status;
     }
 
-    /// Sets the delay of each write of a client. 0 means no delay.
+    /// Sets the longest delay of a write. 0 means no delay.
     pub fn set_write_delay(&self, delay_ms: u64) {
         self.write_delay_ms.store(delay_ms, Ordering::Relaxed);
         self.set_restriction(restriction::THROTTLE_WRITES, delay_ms > 0);
@@ -291,6 +293,17 @@ impl PersistenceState {
 
     pub fn write_delay_ms(&self) -> u64 {
         self.write_delay_ms.load(Ordering::Relaxed)
+    }
+
+    /// Returns the delay in milliseconds for a write of this size. The writes of all clients take turns, so that about
+    /// 64 KiB pass in each [`PersistenceState::write_delay_ms`]. So a pipeline of small writes does not wait this time
+    /// for each of them.
+    pub fn schedule_write(&self, bytes: usize) -> u64 {
+        let (now_us, delay_us) = (clock::steady_ms() * 1000, self.write_delay_ms() * 1000);
+        let turn_us = delay_us * (bytes as u64 / 1024).clamp(1, 64) / 64;
+        let next = |last_us: u64| (last_us.max(now_us) + turn_us).min(now_us + delay_us);
+        let last = self.last_turn_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last_us| Some(next(last_us)));
+        (next(last.unwrap_or(0)) - now_us).div_ceil(1000)
     }
 
     // ---- jobs ---------------------------------------------------------------------------------------------------

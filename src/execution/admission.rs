@@ -3,11 +3,9 @@
 
 mod probe;
 
-use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
-use super::effects;
 use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
@@ -15,26 +13,20 @@ use super::replication::copy_check;
 use super::scripts;
 use super::spec::{
     ALLOW_BUSY, ALLOWED_IN_PUBSUB, CAUSES_OUTPUT, CHANGES_MODULES, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED,
-    NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED, READONLY, RUNS_QUEUE, RUNS_SCRIPT, SHOWS_OWNERS, STALE,
-    WRITE,
+    NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED, READONLY, REMOVES, RUNS_QUEUE, RUNS_SCRIPT, SHOWS_OWNERS,
+    STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
 use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::engine::clients::blocking::BlockedCall;
 use crate::engine::clients::flag;
-use crate::engine::clients::session::Transaction;
 use crate::engine::persistence_state::restriction;
-use crate::engine::propagation::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
 
 /// While memory is full, a transaction of this size accepts no further command.
 const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
-
-/// Maximum log space that admission reserves, in bytes. A larger write reserves the rest when it runs, because it may be
-/// delayed, queued or redirected first.
-const EARLY_LOG_BYTES_MAX: usize = 512 << 10;
 
 /// The source of a command that is not a new request of a client.
 pub enum Caller<'a> {
@@ -46,14 +38,11 @@ pub enum Caller<'a> {
     BlockedClient(&'a BlockedCall),
 }
 
-/// The whole log space of a large write, or `None`. The write reserves this space after locking its slots.
-pub type LateLogBytes = Option<NonZeroUsize>;
-
 /// Why the state of the server is checked.
 #[derive(Clone, Copy)]
 enum Purpose {
     Run,
-    /// No command will run. The caller may be in a transaction, so the check evicts no key and reserves no log space.
+    /// No command will run. The caller may be in a transaction, so the check evicts no key.
     Probe,
 }
 
@@ -90,16 +79,11 @@ impl Admission<'_> {
         }
     }
 
-    /// Admits a request of a client. Returns the log space that a large write must still reserve before it runs.
+    /// Admits a request of a client.
     #[inline]
-    pub fn admit_request(
-        self,
-        session: &mut Session,
-        command: &Command,
-        args: &[&[u8]],
-    ) -> Result<LateLogBytes, Refusal> {
+    pub fn admit_request(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), Refusal> {
         self.check_request(session, command, args).map_err(Refusal::Request)?;
-        let late_log_bytes = self.check_resources(Purpose::Run, session, command, args)?;
+        self.check_resources(Purpose::Run, session, command, args)?;
         if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
             let name = command.full_name.as_str();
             let text = format!(
@@ -108,7 +92,7 @@ impl Admission<'_> {
             );
             return Err(Refusal::Request(ReplyError::Text(text.into())));
         }
-        Ok(late_log_bytes)
+        Ok(())
     }
 
     /// Checks the number of arguments, and that this client may send the command.
@@ -258,8 +242,7 @@ impl Admission<'_> {
         session: &Session,
         command: &Command,
         args: &[&[u8]],
-    ) -> Result<LateLogBytes, Refusal> {
-        let mut late_log_bytes = None;
+    ) -> Result<(), Refusal> {
         // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
         if self.worker.config().maxmemory > 0
             && (!session.must_obey() || session.slot_import().is_some())
@@ -267,18 +250,14 @@ impl Admission<'_> {
         {
             self.check_memory(purpose, session, command, args)?;
         }
-        if command.has(WRITE | RUNS_QUEUE)
-            && let Some(sink) = self.worker.effect_sink()
+        // A write that runs now asks the log when it has its slots.
+        if (matches!(purpose, Purpose::Probe) || session.transaction.is_some())
+            && command.has(WRITE)
+            && !command.has(REMOVES)
+            && let Some(sink) = self.worker.effect_sink().filter(|sink| !sink.is_running())
+            && let reason @ Some(_) = sink.stop_reason()
         {
-            match purpose {
-                Purpose::Run => late_log_bytes = self.reserve_log_space(sink, session, command, args)?,
-                Purpose::Probe if sink.is_running() => {}
-                Purpose::Probe => {
-                    if let reason @ Some(_) = sink.stop_reason() {
-                        return Err(Refusal::Log(ReplyError::log_write_error(reason)));
-                    }
-                }
-            }
+            return Err(Refusal::Log(ReplyError::log_write_error(reason)));
         }
         if self.worker.config().min_replicas_to_write > 0
             && command.has(WRITE | RUNS_QUEUE)
@@ -290,30 +269,7 @@ impl Admission<'_> {
         if self.worker.engine.persistence.restrictions() & !restriction::DELAYS_REQUESTS != 0 {
             self.check_server_state(session, command, args)?;
         }
-        Ok(late_log_bytes)
-    }
-
-    /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
-    /// before it changes anything. For a large write, reserves only a part, and returns the total number of bytes.
-    #[inline]
-    fn reserve_log_space(
-        self,
-        sink: &dyn EffectSink,
-        session: &Session,
-        command: &Command,
-        args: &[&[u8]],
-    ) -> Result<LateLogBytes, Refusal> {
-        if !is_write(session, command) {
-            return Ok(None);
-        }
-        let bytes = if command.has(RUNS_QUEUE) {
-            session.transaction.as_ref().map_or(0, |transaction| transaction_log_bytes(session, transaction))
-        } else {
-            effect_bytes_for_request(args.iter().map(|argument| argument.len()).sum(), args.len())
-        };
-        let reserved = sink.reserve(self.worker.index, bytes.min(EARLY_LOG_BYTES_MAX));
-        reserved.map_err(|error| Refusal::Log(effects::refusal_error(Some(sink), error)))?;
-        Ok(NonZeroUsize::new(bytes).filter(|_| bytes > EARLY_LOG_BYTES_MAX))
+        Ok(())
     }
 
     /// Rejects the command if the state of the server forbids it: a busy script, loading, the role of a replica or a
@@ -464,14 +420,6 @@ fn needs_memory(worker: &Worker, session: &Session, command: &Command, args: &[&
         return queue::requests(session).any(|(command, args)| is_denied(command, &args));
     }
     is_denied(command, args) || !command.has(NEVER_QUEUED) && transaction.queue_bytes > FULL_MEMORY_QUEUE_BYTES_MAX
-}
-
-/// Returns the maximum log space for the effects of a transaction, in bytes. Includes the removal of watched keys that
-/// have expired.
-pub fn transaction_log_bytes(session: &Session, transaction: &Transaction) -> usize {
-    let watched: usize = session.watched_keys().iter().map(|watched| del_effect_bytes(&watched.key)).sum();
-    let argument_count = transaction.queue.iter().map(|queued| queued.arguments.len()).sum();
-    effect_bytes_for_request(transaction.queue_bytes, argument_count) + watched
 }
 
 /// Returns true if the command may change the data set. For EXEC, this depends on the queued commands.

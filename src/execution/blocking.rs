@@ -22,6 +22,7 @@ use super::context::{BlockMode, CommandResult, Cx};
 use super::effects;
 use super::key_events;
 use super::keys::add_slots;
+use super::log_space::reserve_for_request;
 use super::lookup::CommandLookup;
 use super::redirect;
 use super::registry::{self, CommandId};
@@ -38,7 +39,6 @@ use crate::engine::clients::blocking::{BlockedCall, BlockedClient};
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::locks::slot_reservations::SlotReservation;
-use crate::engine::propagation::effect::effect_bytes_for_request;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{CommandKeyspace, OnExpired, Session, Worker};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -347,7 +347,8 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
         cx.engine().statistics.count_error(error.code());
         stats.rejected_calls.add(1);
         cx.reply.error(error);
-    } else if let Err(error) = reserve_log_space(cx, &args) {
+    } else if let Err(refusal) = reserve_for_request(cx, cx.command, &args) {
+        let error = effects::log_stopped_error(cx, refusal);
         cx.engine().statistics.count_error(error.code());
         stats.failed_calls.add(1);
         cx.reply.error(&error);
@@ -388,13 +389,6 @@ fn check_migration(cx: &mut Cx<'_>, call: &BlockedCall, args: &[&[u8]]) -> Resul
     let exists = |db, key: &[u8]| cx.keyspace.value_type(db, key).is_some();
     let checked = redirect::check(cx.worker, cx.session, cx.command, args, exists);
     checked.map(drop).map_err(|unserved| unserved.into_reply(cx.engine(), &cx.session.handle))
-}
-
-/// Reserves log space for the effects of a command.
-fn reserve_log_space(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), ReplyError> {
-    let Some(propagator) = cx.keyspace.pending_effects.propagator() else { return Ok(()) };
-    let bytes = effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len());
-    propagator.reserve(bytes).map_err(|error| effects::log_stopped_error(cx, error))
 }
 
 #[cfg(test)]

@@ -53,7 +53,8 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
             cx.reply.truncate(start);
             cx.session.attachments.truncate(start);
             cx.reply.error(&error);
-            let has_changed = changes > 0 || cx.in_exec || copy_check::runs_other_commands(cx.command);
+            let is_undone = cx.keyspace.pending_effects.refusal().is_some() && cx.keyspace.changes == 0;
+            let has_changed = changes > 0 && !is_undone || cx.in_exec || copy_check::runs_other_commands(cx.command);
             copy_check::note_failure(cx.session, Some(cx.command), args, &error, has_changed);
             if !error.is_counted() {
                 cx.engine().statistics.count_error(error.code_bytes());

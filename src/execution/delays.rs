@@ -189,7 +189,9 @@ impl BatchRunner<'_> {
         }
         session.throttled = true;
         let delay_ms_min = u64::from(self.engine.persistence.restrictions() & restriction::SLOWS_WRITES != 0);
-        Some(self.engine.persistence.write_delay_ms().max(delay_ms_min)).filter(|delay_ms| *delay_ms > 0)
+        let queue_bytes = session.transaction.as_ref().map_or(0, |transaction| transaction.queue_bytes);
+        let bytes = queue_bytes + request.args.iter().map(|argument| argument.len()).sum::<usize>();
+        Some(self.engine.persistence.schedule_write(bytes).max(delay_ms_min)).filter(|delay_ms| *delay_ms > 0)
     }
 
     /// Returns a delay until the running migration ends, or `None` if no migration runs.

@@ -10,10 +10,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::admission::{Admission, LateLogBytes};
+use super::admission::Admission;
 use super::blocking;
 use super::delays::{DelayReason, SLOTS_BUSY};
-use super::execute::{Output, RequestSizes};
+use super::execute::Output;
 use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
@@ -349,11 +349,10 @@ impl<'e> BatchRunner<'e> {
             Err(unknown) => Err(NotRun::Refused(Refusal::Request(unknown.error(args)))),
             Ok(request) => match self.admit(session, request) {
                 Err(not_run) => Err(not_run),
-                Ok(_) if request.is_for_queue(session) => self.enqueue(session, request, out),
-                Ok(late_log_bytes) => {
-                    let sizes = RequestSizes { request_bytes: resolved.bytes, late_log_bytes };
+                Ok(()) if request.is_for_queue(session) => self.enqueue(session, request, out),
+                Ok(()) => {
                     let output = Output { bytes: out, reply_start: &mut before };
-                    self.execute(session, request, sizes, output, shared_guard, started)
+                    self.execute(session, request, resolved.bytes, output, shared_guard, started)
                 }
             },
         };
@@ -402,7 +401,7 @@ impl<'e> BatchRunner<'e> {
     }
 
     #[inline]
-    fn admit(self, session: &mut Session, request: Request<'_>) -> Result<LateLogBytes, NotRun> {
+    fn admit(self, session: &mut Session, request: Request<'_>) -> Result<(), NotRun> {
         session.handle.last_command.store(request.command.id.0, Ordering::Relaxed);
         let admitted = Admission { worker: self.worker }.admit_request(session, request.command, request.args);
         admitted.map_err(|refusal| self.on_refusal(session, request, refusal))

@@ -180,7 +180,10 @@ fn repeated_options_do_not_bypass_acls() {
 fn writes_of_clients_are_delayed_but_not_of_a_primary() {
     let mut server = TestServer::new();
     server.engine.persistence.set_write_delay(100);
-    let set: [&[u8]; 3] = [b"SET", b"a", b"1"];
+    // A small write waits only for its share of the delay.
+    let (progress, _) = server.run_batch(2, &[b"SET", b"a", b"1"], &[3]);
+    assert_eq!(progress.delay_reason, Some(DelayReason::Throttle { delay_ms: 2 }));
+    let set: [&[u8]; 3] = [b"SET", b"a", &[b'v'; 64 << 10]];
     let (progress, _) = server.run_batch(0, &set, &[3]);
     assert_eq!(progress, BatchProgress { completed: 0, delay_reason: Some(DelayReason::Throttle { delay_ms: 100 }) });
     server.session(1).origin = Origin::primary();

@@ -7,10 +7,11 @@ use smallvec::SmallVec;
 
 use super::context::Cx;
 use super::keys::{self, FindKeys, KeyPositions};
+use super::log_space::reserve_for_effects;
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
 use crate::engine::OnExpired;
-use crate::engine::propagation::effect::{Effect, EffectCommand, EffectSink, effect_bytes_for_request};
+use crate::engine::propagation::effect::{Effect, EffectCommand, EffectSink};
 use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
@@ -53,7 +54,7 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
             Ok(())
         }
         Effect::Commands(commands) => match &commands[..] {
-            [only] if !has_new_name(only) => {
+            [only] if !has_new_name(only) && cx.keyspace.pending_effects.has_reserved(only.log_bytes()) => {
                 let args: SmallVec<[&[u8]; 8]> = only.arguments().collect();
                 propagate_one(cx, SlotId::of_key(args[only.key_index]), only.db, &args)
             }
@@ -70,11 +71,18 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
             }
         },
     };
-    if cx.in_exec {
-        return Ok(());
+    if !cx.in_exec {
+        cx.worker.mark_propagated();
     }
-    cx.worker.mark_propagated();
-    result.and_then(|()| cx.keyspace.propagate()).map_err(|error| log_stopped_error(cx, error))
+    let result = result.and_then(|()| if cx.keyspace.pending_effects.is_empty() { Ok(()) } else { finish(cx) });
+    result.map_err(|error| log_stopped_error(cx, error))
+}
+
+/// Reserves log space for the pending effects. Outside of a transaction, also propagates them.
+#[inline(never)]
+fn finish(cx: &mut Cx<'_>) -> Result<(), JournalError> {
+    reserve_for_effects(cx)?;
+    if cx.in_exec { Ok(()) } else { cx.keyspace.propagate() }
 }
 
 /// Propagates the pending effects before the handler returns, and waits until the log is on the disk. In a transaction
@@ -84,8 +92,7 @@ pub fn propagate_durably(cx: &mut Cx<'_>) -> Result<(), ReplyError> {
         return Ok(());
     }
     cx.worker.mark_propagated();
-    let stored =
-        cx.keyspace.propagate().and_then(|()| cx.worker.effect_sink().map_or(Ok(()), EffectSink::make_durable));
+    let stored = finish(cx).and_then(|()| cx.worker.effect_sink().map_or(Ok(()), EffectSink::make_durable));
     stored.map_err(|error| log_stopped_error(cx, error))
 }
 
@@ -105,15 +112,6 @@ pub fn must_propagate_result(cx: &Cx<'_>, target: &[u8], sources: &[&[u8]]) -> b
     cx.keyspace.on_expired != OnExpired::Remove || sources.iter().any(|source| SlotId::of_key(source) != slot)
 }
 
-/// Reserves log space for a command whose effects are larger than its request: `bytes` is the additional size. Must be
-/// called before the command changes anything.
-pub fn reserve_log_space(cx: &mut Cx<'_>, args: &[&[u8]], bytes: usize) -> Result<(), ReplyError> {
-    // In a transaction, the space for the requests is already reserved.
-    let request_bytes =
-        if cx.in_exec { 0 } else { effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len()) };
-    cx.keyspace.pending_effects.reserve_log_space(request_bytes + bytes).map_err(|error| log_stopped_error(cx, error))
-}
-
 /// Returns the error for a change that the log did not accept.
 #[cold]
 pub fn log_stopped_error(cx: &Cx<'_>, error: JournalError) -> ReplyError {
@@ -128,7 +126,7 @@ pub(super) fn refusal_error(sink: Option<&dyn EffectSink>, error: JournalError) 
 
 #[inline]
 fn propagate_one(cx: &mut Cx<'_>, slot: SlotId, db: DbIndex, args: &[&[u8]]) -> Result<(), JournalError> {
-    if cx.in_exec {
+    if cx.in_exec || !cx.keyspace.pending_effects.is_empty() {
         cx.keyspace.add_effect(slot, db, args);
         return Ok(());
     }

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::admission::{LateLogBytes, is_write};
+use super::admission::is_write;
 use super::call::run_handler;
 use super::context::{BlockMode, Cx};
 use super::delays::{Access, SLOTS_BUSY};
@@ -17,7 +17,7 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::ALLOW_BUSY;
 use super::statistics::{self, Traffic};
-use super::{blocking, effects, index_waits, key_events, reply_memory};
+use super::{blocking, effects, index_waits, key_events, log_space, reply_memory};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
 use crate::engine::command_keyspace::Rerun;
@@ -34,13 +34,6 @@ pub(super) struct Output<'o> {
     pub reply_start: &'o mut usize,
 }
 
-/// The sizes of an admitted request.
-pub(super) struct RequestSizes {
-    /// The size in the protocol.
-    pub request_bytes: usize,
-    pub late_log_bytes: LateLogBytes,
-}
-
 impl<'e> BatchRunner<'e> {
     /// Returns the time at which the command ended. If a long command holds a needed slot, changes nothing and returns
     /// [`NotRun::Delayed`].
@@ -49,7 +42,7 @@ impl<'e> BatchRunner<'e> {
         self,
         session: &mut Session,
         request: Request<'_>,
-        RequestSizes { request_bytes, late_log_bytes }: RequestSizes,
+        request_bytes: usize,
         Output { bytes: out, reply_start }: Output<'_>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         started: RawTicks,
@@ -81,7 +74,7 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.notifications.enabled_events = worker.enabled_events();
             self.set_expiry_rules(&mut cx, request);
             let locked = self.lock(&mut cx, request, shared_guard, &mut exclusive_guard)?;
-            let failed = self.run_locked(&mut cx, args, locked, late_log_bytes, reply_start, &mut unserved_keys)?;
+            let failed = self.run_locked(&mut cx, args, locked, reply_start, &mut unserved_keys)?;
             (failed, cx.keyspace.slots.rerun)
         };
         // Relay the command while the global lock is still held. Then a thread with the exclusive lock sees both the
@@ -181,7 +174,6 @@ impl<'e> BatchRunner<'e> {
         cx: &mut Cx<'_>,
         args: &[&[u8]],
         locked: bool,
-        late_log_bytes: LateLogBytes,
         reply_start: &mut usize,
         unserved_keys: &mut Vec<ReadyKey>,
     ) -> Result<bool, NotRun> {
@@ -193,8 +185,11 @@ impl<'e> BatchRunner<'e> {
             }
             return Err(not_run);
         }
-        if let Some(bytes) = late_log_bytes.filter(|_| locked) {
-            self.reserve_late(cx, bytes.get())?;
+        if locked
+            && cx.keyspace.pending_effects.propagator().is_some_and(|propagator| propagator.may_write)
+            && let Err(error) = log_space::reserve_for_request(cx, cx.command, args)
+        {
+            return Err(self.delay_or_refuse(cx.session, Refusal::Log(effects::log_stopped_error(cx, error))));
         }
         if cx.session.is_from_primary() {
             if relay::is_outdated(cx.session) {
@@ -219,13 +214,6 @@ impl<'e> BatchRunner<'e> {
             unacknowledged::note_dependency(cx, term);
         }
         Ok(failed)
-    }
-
-    /// Reserves the log space of a large write that is about to run. The caller holds its slots.
-    #[cold]
-    fn reserve_late(self, cx: &Cx<'_>, bytes: usize) -> Result<(), NotRun> {
-        let reserved = self.worker.effect_sink().map_or(Ok(()), |sink| sink.reserve(self.worker.index, bytes));
-        reserved.map_err(|error| self.delay_or_refuse(cx.session, Refusal::Log(effects::log_stopped_error(cx, error))))
     }
 }
 

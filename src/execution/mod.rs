@@ -22,6 +22,7 @@ mod index_waits;
 pub mod key_events;
 pub mod keys;
 pub mod linked_slots;
+mod log_space;
 pub mod lookup;
 pub mod message_rights;
 mod name_index;

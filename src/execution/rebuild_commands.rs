@@ -5,14 +5,12 @@
 use std::io::{self, BufWriter, Write};
 
 use super::context::Cx;
-use super::effects::reserve_log_space;
 use super::spec::category;
 use crate::base::read_only_map;
 use crate::engine::OnExpired;
 use crate::engine::propagation::effect::{Effect, EffectCommand};
 use crate::engine::temporary_files::{has_temporary_space, temporary_file};
 use crate::log::record::OwnedEffect;
-use crate::resp::ReplyError;
 use crate::store::{DbIndex, EntryRef, ValueType};
 use crate::types::features::Feature;
 use crate::types::rebuild::{emit_rebuild_commands, emit_string_in_parts};
@@ -60,44 +58,32 @@ fn rebuild_in_file(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> io::Result<V
 
 /// Like [`prepare_rebuild_effect`], for the result of a command such as SUNIONSTORE. If the copies for the replicas do
 /// not fit into the memory budget, the replicas get the command itself, as from Redis.
-pub fn prepare_result_effect(
-    cx: &mut Cx<'_>,
-    args: &[&[u8]],
-    entry: EntryRef<'_>,
-    key: &[u8],
-) -> Result<Effect, ReplyError> {
-    let commands = prepare_rebuild_effect(cx, args, entry, cx.keyspace.db, key)?;
+pub fn prepare_result_effect(cx: &Cx<'_>, entry: EntryRef<'_>, key: &[u8]) -> Effect {
+    let commands = prepare_rebuild_effect(cx, entry, cx.keyspace.db, key);
     let bytes: usize = commands.iter().map(EffectCommand::log_bytes).sum();
     // A search for places can stop at any of its matches.
     let is_repeatable = cx.command.categories & category::GEO == 0;
     let is_too_large =
         is_repeatable && bytes > IN_MEMORY_BYTES_MAX && cx.engine().memory.budget.try_lease(2 * bytes as u64).is_none();
-    Ok(match commands {
+    match commands {
         commands if commands.is_empty() => Effect::Verbatim,
         // Replicas can run the command itself only if it has removed its expired source keys.
         commands if is_too_large && cx.keyspace.on_expired == OnExpired::Remove => Effect::LogCommands(commands),
         commands => Effect::Commands(commands),
-    })
+    }
 }
 
-/// Like [`rebuild_effect`], for an entry that the running command will store. Reserves log space, so it must be called
-/// before the command changes anything. Returns no commands if neither a log nor a replica needs effects.
-pub fn prepare_rebuild_effect(
-    cx: &mut Cx<'_>,
-    args: &[&[u8]],
-    entry: EntryRef<'_>,
-    db: DbIndex,
-    key: &[u8],
-) -> Result<Vec<EffectCommand>, ReplyError> {
+/// Like [`rebuild_effect`], for an entry that the running command will store. Returns no commands if
+/// neither a log nor a replica needs effects.
+pub fn prepare_rebuild_effect(cx: &Cx<'_>, entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> Vec<EffectCommand> {
     if !cx.keyspace.pending_effects.are_needed() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let commands = rebuild_effect(entry, db, key);
-    reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
     if Feature::has_own_command(entry, commands.iter().filter_map(|command| command.arguments().next())) {
         cx.engine().on_newer_write(Feature::OwnWrites);
     }
-    Ok(commands)
+    commands
 }
 
 #[cfg(test)]

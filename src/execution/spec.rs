@@ -97,6 +97,8 @@ pub const KEEPS_CACHING: Flags = 1 << 56;
 /// Only in Cairn: with `RUNS_SCRIPT`, the first argument is the SHA1 of a script or the name of a function.
 pub const NAMES_SHA: Flags = 1 << 57;
 pub const NAMES_FUNCTION: Flags = 1 << 58;
+/// Only in Cairn: the command only removes keys. It also runs on a full disk.
+pub const REMOVES: Flags = 1 << 63;
 
 /// Only in Cairn: the arguments after the key are ranks. Used to prefetch elements.
 pub const BY_RANK: Flags = 1 << 38;

@@ -1,7 +1,7 @@
 //! Runs the queued commands of a transaction. EXEC has locked all slots that the queued commands and the watched keys
 //! need. So other clients see either no change or all changes of the transaction.
 
-use super::admission::{Admission, Caller, transaction_log_bytes};
+use super::admission::{Admission, Caller};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::effects;
@@ -24,8 +24,6 @@ pub fn unwatch_all(cx: &mut Cx<'_>) {
 }
 
 pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
-    let request_log_bytes = transaction_log_bytes(cx.session, transaction);
-    cx.keyspace.pending_effects.set_reserved_bytes(request_log_bytes);
     let changed = watched_key_changed(cx);
     unwatch_all(cx);
     if transaction.has_error {
@@ -36,7 +34,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         return Ok(());
     }
     let db = cx.session.db;
-    if let Err(refusal) = run_queue(cx, transaction, request_log_bytes) {
+    if let Err(refusal) = run_queue(cx, transaction) {
         cx.session.select(db);
         // EXEC replies with an error now. So cancel the delayed reply of a command such as DEBUG RELOAD.
         cx.session.blocked_on = None;
@@ -95,9 +93,8 @@ fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
 
-/// Runs the queued commands. EXEC has reserved `request_log_bytes` of log space for their effects. After an undo, stops
-/// and returns the error of the log.
-fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usize) -> Result<(), JournalError> {
+/// Runs the queued commands. After an undo, stops and returns the error of the log.
+fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> Result<(), JournalError> {
     let (exec, changes_before, mut outcome) = (cx.command, cx.keyspace.changes, Ok(()));
     cx.in_exec = true;
     cx.session.has_writes_in_exec =
@@ -121,7 +118,6 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction, request_log_bytes: usiz
         let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
         let (reply_start, had_refusal) = (output_len(cx), cx.keyspace.pending_effects.refusal().is_some());
         let failed = run_handler(cx, &args);
-        cx.keyspace.pending_effects.release_unused_additions(request_log_bytes);
         if cx.engine().is_replica() != was_replica {
             adopt_role(cx);
         }

@@ -1,7 +1,7 @@
-//! Undoes a transaction or script after the log has refused one of its writes.
+//! Undoes a command, transaction or script after the log has refused one of its writes.
 //!
-//! The size of some writes is known only when they run. So the disk can become full in the middle of a transaction.
-//! The effects of the earlier writes are still pending, and their slots are still locked. So the log still has the old
+//! The size of some writes is known only when they run. So the log can refuse a change that memory already has.
+//! The effects of all these changes are still pending, and their slots are still locked. So the log still has the old
 //! state, and no other client has seen the changes. The undo loads the changed slots from the log, and drops the effects.
 //!
 //! The undo restores only the slots and the catalog. It cannot take back messages or keyspace events that were sent.
@@ -22,19 +22,30 @@ pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
     cx.keyspace.pending_effects.refusal().filter(|refusal| try_undo(cx, *refusal))
 }
 
+/// Undoes a command that is not part of a transaction or script. Returns false if its changes stay.
+#[cold]
+pub(super) fn undo_command(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
+    let is_undone = try_undo(cx, refusal);
+    if is_undone {
+        cx.keyspace.notifications.take_events();
+        cx.keyspace.changes = 0;
+    }
+    is_undone
+}
+
 #[cold]
 fn try_undo(cx: &mut Cx<'_>, refusal: JournalError) -> bool {
     let pending = &cx.keyspace.pending_effects;
     let sequences = pending.old_sequences();
     // A script may handle the refusal of its first write itself, as in Redis.
     let is_first_of_script = sequences.is_empty() && !pending.includes_catalog() && cx.command.has(RUNS_SCRIPT);
-    if is_first_of_script || refusal == JournalError::Failed || !cx.session.undoes_refused_writes() {
+    if is_first_of_script || refusal == JournalError::Failed {
         return false;
     }
     let outcome = undo(cx, sequences);
     match &outcome {
-        Ok(()) => tracing::warn!("A transaction or script was undone, because {refusal}."),
-        Err(error) => tracing::error!("A transaction or script is incomplete, and cannot be undone: {error}"),
+        Ok(()) => tracing::warn!("A command, transaction or script was undone, because {refusal}."),
+        Err(error) => tracing::error!("A change that the log has refused cannot be undone: {error}"),
     }
     outcome.is_ok()
 }

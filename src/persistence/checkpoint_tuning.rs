@@ -15,6 +15,7 @@
 use super::write_activity::WriteActivity;
 use crate::config::Config;
 use crate::engine::persistence_state::{LogStatus, SCARCE_BYTES_MIN};
+use crate::log::space::SCARCE_BYTES;
 
 /// A checkpoint starts when the journal has this size, in percent of the live data.
 const JOURNAL_PERCENT: u64 = 30;
@@ -25,8 +26,6 @@ pub(super) const SILENT_START_BYTES: u64 = 4 << 20;
 /// needed during the checkpoint: the checkpoint writes the changes again before it frees the journal, and clients
 /// continue to write.
 const DISK_PERCENT: u64 = 25;
-/// Free disk space below which the log releases its spare files and its unused space.
-const FREE_BYTES_MIN: u64 = 256 << 20;
 /// Minimum free space that the tablespace keeps while there are many writes. Compaction needs space for new data before
 /// it can free the old data.
 const KEPT_FREE_BYTES_MIN: u64 = 96 << 20;
@@ -46,7 +45,7 @@ pub struct CheckpointTuning {
     pub start_bytes: u64,
     /// CPU share of a checkpoint, in percent of one CPU.
     pub cpu_percent: u64,
-    /// Delay of each write command.
+    /// Longest delay of a write command. See `PersistenceState::schedule_write`.
     pub write_delay_ms: u64,
     /// Free space that the tablespace keeps for the next compaction.
     pub kept_free_bytes: u64,
@@ -57,7 +56,7 @@ pub struct CheckpointTuning {
 /// Returns the number of threads that help a checkpoint. It gets help only if a whole core is too little. On a nearly
 /// full disk it gets none, because helpers can delay the reuse of space.
 pub(super) fn helper_count(cpu_percent: u64, workers: usize, free_bytes: u64) -> usize {
-    if cpu_percent == 100 && workers >= 4 && free_bytes >= FREE_BYTES_MIN { (workers / 2).min(8) } else { 0 }
+    if cpu_percent == 100 && workers >= 4 && free_bytes >= SCARCE_BYTES { (workers / 2).min(8) } else { 0 }
 }
 
 impl CheckpointTuning {
@@ -78,7 +77,7 @@ impl CheckpointTuning {
             0 => (due_bytes.saturating_sub(start_bytes) * 100 / start_bytes).min(1000),
             _ => 1000,
         };
-        let is_disk_low = status.free_bytes < FREE_BYTES_MIN;
+        let is_disk_low = status.free_bytes < SCARCE_BYTES;
         let (is_busy, has_ended) = (activity == WriteActivity::Heavy, activity == WriteActivity::Ended);
         CheckpointTuning {
             start_bytes: if has_ended { start_bytes.min(SILENT_START_BYTES) } else { start_bytes },

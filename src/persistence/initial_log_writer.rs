@@ -119,7 +119,7 @@ impl<'l> BaseWriter<'l> {
         self.batch.publish(self.log.journal.journal_bounds(&[]), &mut || pacer.pause())?;
         let BaseWriter { log, batch, .. } = self;
         drop(batch);
-        log.update_largest_slot();
+        log.update_account();
         Ok(())
     }
 }

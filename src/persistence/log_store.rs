@@ -232,7 +232,7 @@ impl LogStore {
             totals: Mutex::default(),
             directory: directory.clone(),
         };
-        log.update_largest_slot();
+        log.update_account();
         // Tolerate a full disk in the next steps, because a later checkpoint repeats them. Reads already work.
         let if_full = |error: io::Error| {
             if !is_disk_full(&error) {
@@ -255,6 +255,7 @@ impl LogStore {
             Ok(()) => log.journal.release(&unused),
             Err(error) => if_full(error)?,
         }
+        log.journal.restore_reserve_file();
         Ok(log)
     }
 
@@ -290,15 +291,15 @@ impl LogStore {
             outcome => outcome?,
         };
         let options = CheckpointOptions { segments: &segments, compact_all, keep_from_ms };
-        let outcome = match checkpointer.run(&options, &*self.journal, pacer) {
-            // Free the space of the reserve file and retry. The preallocator creates the file again when there is
-            // space.
-            Err(error) if is_disk_full(&error) && self.journal.delete_reserve_file() => {
-                checkpointer.run(&options, &*self.journal, pacer)?
-            }
-            outcome => outcome?,
-        };
-        self.update_largest_slot();
+        let mut outcome = checkpointer.run(&options, &*self.journal, pacer);
+        // Free the space of the reserve file and retry. The preallocator creates the file again when there is space.
+        if outcome.as_ref().map_or_else(is_disk_full, CheckpointOutcome::has_space_problem)
+            && self.journal.delete_reserve_file()
+        {
+            outcome = checkpointer.run(&options, &*self.journal, pacer);
+        }
+        let outcome = outcome?;
+        self.update_account();
         self.journal.release(&outcome.releasable_segments);
         self.skipped_bytes.store(self.journal.unreleased_bytes_of(&segments), Ordering::Relaxed);
         if outcome.releasable_segments.len() < segments.len() {
@@ -335,10 +336,10 @@ impl LogStore {
         Ok(())
     }
 
-    /// Tells the journal the size of the largest slot log. The journal keeps enough disk space free to compact it.
-    pub(super) fn update_largest_slot(&self) {
-        let largest_bytes = self.tablespace.current().slot_logs().map(|(_, log)| log.bytes).max();
-        self.journal.set_largest_slot_bytes(largest_bytes.unwrap_or(0));
+    /// Tells the account of the disk space the lengths of the slot logs.
+    pub(super) fn update_account(&self) {
+        let version = self.tablespace.current();
+        self.journal.space().set_slot_logs(SlotId::all_in_log().map(|slot| version.slot_log(slot).bytes));
     }
 
     /// Raises the last sequence numbers of the slots in a new log, whose journal is still empty. Without this, the next

@@ -1,9 +1,13 @@
-//! Tests of the log store with damaged journals.
+//! Tests of the log store with damaged journals, and of commands on a full disk.
 
 use super::*;
 use crate::config::{Config, LiveConfig};
-use crate::execution::registry;
+use crate::engine::Worker;
+use crate::engine::memory::expiry::ExpiryCycle;
+use crate::execution::testing::TestServer;
+use crate::execution::{CommandLookup, Executor, registry};
 use crate::log::directory_lock::DirectoryLock;
+use crate::log::journal_health::JournalError;
 use crate::log::record::RecordKind;
 use crate::log::segment_image::SegmentImage;
 use crate::log::simulated_disk::SimulatedDisk;
@@ -95,4 +99,75 @@ fn dropped_records_beside_refused_slots_stay_dropped() {
     assert_eq!(database.entry(at).load().unwrap().value(), b"new");
     drop(slot);
     log.close().unwrap();
+}
+
+/// Opens the log on the disk, and returns a server that writes to it.
+fn serve(disk: &SimulatedDisk) -> (TestServer, Arc<LogStore>) {
+    let (mut server, (engine, log)) = (TestServer::new(), open(disk));
+    let log = Arc::new(log);
+    engine.feeds.undo_source.get_or_init(|| Arc::downgrade(&log) as _);
+    engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
+    engine.persistence.end_loading();
+    server.executor = Executor::new(Worker::new(engine.clone(), 0), Arc::new(CommandLookup::with_default_names()));
+    server.engine = engine;
+    (server, log)
+}
+
+fn assert_refused(server: &mut TestServer, line: &str) {
+    let reply = server.run(line);
+    assert!(reply.starts_with("-MISCONF") && reply.contains("No space left on device"), "{line}: {reply}");
+}
+
+#[test]
+fn removals_work_on_a_full_disk_also_after_a_restart() {
+    let mut disk = SimulatedDisk::new(1, FILE_UNITS as usize * 4096);
+    let (mut server, mut log) = serve(&disk);
+    server.run("MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1");
+    for [one, other, third] in [["a", "b", "c"], ["d", "e", "f"]] {
+        assert_eq!(server.run(&format!("PEXPIRE {third} 1")), ":1\r\n");
+        disk.set_capacity(disk.used_bytes());
+        if one == "d" {
+            disk = disk.after_kill();
+            disk.set_capacity(disk.used_bytes());
+            (server, log) = serve(&disk);
+        }
+        assert_refused(&mut server, &format!("SET large {}", "v".repeat(200_000)));
+        assert_refused(&mut server, "SET small 1");
+        server.expect(&[(&format!("DEL {one}"), ":1\r\n"), ("MULTI", "+OK\r\n")]);
+        server.expect(&[(&format!("UNLINK {other}"), "+QUEUED\r\n"), ("EXEC", "*1\r\n:1\r\n")]);
+        while server.engine.keyspace.lock(SlotId::of_key(third.as_bytes())).key_count() > 0 {
+            ExpiryCycle::default().run(&server.engine, 1_000_000);
+        }
+        if one == "d" {
+            server.expect(&[("DBSIZE", ":2\r\n"), ("FLUSHDB", "+OK\r\n")]);
+        }
+        disk.set_capacity(u64::MAX);
+        while !log.journal.is_running() {
+            assert_eq!(log.stop_reason().unwrap_or(JournalError::Full.reason()), JournalError::Full.reason());
+            std::thread::yield_now();
+        }
+    }
+    serve(&disk.after_kill()).0.expect(&[("DBSIZE", ":0\r\n")]);
+}
+
+#[test]
+fn a_command_whose_effects_do_not_fit_is_undone() {
+    let disk = SimulatedDisk::new(1, FILE_UNITS as usize * 4096);
+    let (mut server, log) = serve(&disk);
+    for number in 0..20 {
+        assert_eq!(server.run(&format!("SADD set {number}{}", "m".repeat(22_000))), ":1\r\n");
+    }
+    server.expect(&[("SET target old", "+OK\r\n")]);
+    for line in ["COPY set target REPLACE", "RENAME set target", "SUNIONSTORE target set", "SPOP set 19"] {
+        disk.set_capacity(disk.used_bytes() + (200 << 10));
+        assert_refused(&mut server, line);
+        server.expect(&[("SCARD set", ":20\r\n"), ("GET target", "$3\r\nold\r\n")]);
+        disk.set_capacity(u64::MAX);
+        while !log.journal.is_running() {
+            assert!(!matches!(log.journal.state(), JournalState::Failed(_)));
+            std::thread::yield_now();
+        }
+    }
+    server.expect(&[("RENAME set target", "+OK\r\n")]);
+    serve(&disk.after_kill()).0.expect(&[("SCARD target", ":20\r\n"), ("DBSIZE", ":1\r\n")]);
 }

@@ -40,10 +40,10 @@ use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
 use crate::config::Config;
 use crate::config::choices::AppendFsync;
-use crate::engine::Engine;
 use crate::engine::persistence_state::{BackgroundTask, JobKind, LogStatus};
 use crate::engine::propagation::effect::EffectSink;
 use crate::engine::shutdown::ShutdownKind;
+use crate::engine::{Engine, temporary_files};
 use crate::log::checkpoint::{JournalSource, Pacer};
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
@@ -439,7 +439,7 @@ impl PersistenceService {
     /// - Compaction removes all superseded records. After any later change, the slot logs are compacted again.
     /// - The space of replaced slot logs returns to the file system after each checkpoint, or when their last reader
     ///   ends.
-    /// - A checkpoint can run on a full disk: the journal leaves free space for it, and has a reserve file.
+    /// - A checkpoint can run on a full disk: the account leaves free space for it, and there is a reserve file.
     /// - Compaction writes a new slot log before it removes the old one. If there is no space for both, this slot log
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
@@ -491,6 +491,7 @@ impl PersistenceService {
     }
 
     fn update_log_status(&self, log: Option<&LogStore>) {
+        temporary_files::set_account(log.map(|log| log.journal.space()));
         let Some(log) = log else {
             self.state.lock().log_status = LogStatus::default();
             self.engine.persistence.set_log_status(LogStatus::default());
@@ -514,9 +515,10 @@ impl PersistenceService {
             (log.journal.unreleased_bytes(), log.checkpoint_due_bytes());
         let syncs = log.journal.fsync_stats();
         (report.syncs, report.delayed_syncs) = (syncs.rounds, syncs.delayed_rounds);
-        report.free_bytes = log.journal.free_bytes();
+        report.free_bytes = log.journal.space().free_bytes();
         report.full_since_ms = log.journal.full_since_ms();
-        report.can_free_space = can_free_space && log.journal.state() != JournalState::OutOfFiles;
+        report.can_free_space =
+            can_free_space && matches!(log.journal.state(), JournalState::Running | JournalState::Full);
         report.write_delay_ms = self.engine.persistence.write_delay_ms();
         if let Some((totals, disk_bytes)) = space {
             report.restorable_from_ms = totals.restorable_from_ms;
@@ -590,8 +592,13 @@ impl PersistenceService {
             Ok(outcome) => {
                 state.is_compacted = if compact_all {
                     // Compact again if a slot log did not fit on the disk but this checkpoint has freed space.
+                    // The same holds if records still wait in the journal, because other programs can free space.
                     let has_freed = outcome.records > 0 || outcome.replaced_bytes > outcome.compacted_bytes;
-                    !(has_freed && outcome.has_space_problem())
+                    let has_left_records = log.checkpoint_due_bytes() < log.journal.unreleased_bytes();
+                    if has_left_records && !has_freed {
+                        state.checkpoint_failed_ms = clock::steady_ms();
+                    }
+                    !((has_freed || has_left_records) && outcome.has_space_problem())
                 } else {
                     state.is_compacted && outcome.records == 0
                 };
@@ -683,7 +690,7 @@ impl Pacer for MonitoringPacer<'_> {
 
     fn helper_count(&self) -> usize {
         let PersistenceService { checkpoint_cpu_share, engine, .. } = self.service;
-        let (workers, free_bytes) = (engine.statistics.workers.len(), self.log.journal.free_bytes());
+        let (workers, free_bytes) = (engine.statistics.workers.len(), self.log.journal.space().free_bytes());
         checkpoint_tuning::helper_count(checkpoint_cpu_share.percent(), workers, free_bytes)
     }
 }

@@ -24,13 +24,6 @@ use crate::store::value_reader::{Item, Snapshot, UnreadItems};
 pub const LOAD_COMMAND: &str = "TS._LOAD";
 pub const HEAD: &[u8] = b"HEAD";
 pub const PART: &[u8] = b"PART";
-/// Limit for the log space of one change of a series, without its keys.
-pub const LOG_BYTES: usize = 192;
-
-/// Returns the log space that the rules of a series need for one sample.
-pub fn rule_log_bytes(series: &Series) -> usize {
-    series.rules().iter().map(|rule| LOG_BYTES + rule.destination().len()).sum()
-}
 
 pub(super) struct SeriesKind;
 

@@ -179,7 +179,7 @@ fn only_writes_fail_on_a_full_disk() {
         // A checkpoint may free some space after the first refused writes.
         let mut is_refused = || {
             std::thread::sleep(Duration::from_millis(50));
-            client.run("DEL none").is_error()
+            client.run("PERSIST none").is_error()
         };
         while !(0..20).all(|_| is_refused()) {
             write_until_full(&server, &mut counts);
@@ -188,10 +188,10 @@ fn only_writes_fail_on_a_full_disk() {
         wait_until("INFO shows the reason", || {
             client.info("persistence", "log_stop_reason").contains("No space left on device")
         });
-        for command in ["SET key value", "DEL 0:0", "APPEND 0:0 x", "MSET a 1 b 2", "EXPIRE 0:0 1000", "FLUSHALL"] {
+        for command in ["SET key value", "APPEND 0:0 x", "MSET a 1 b 2", "EXPIRE 0:0 1000"] {
             assert_refusal(&client.run(command).error());
         }
-        check(&mut client, "PING => +PONG\nGET key => nil\nTTL 0:0 => :-1\nEXISTS a b => :0");
+        check(&mut client, "PING => +PONG\nGET key => nil\nTTL 0:0 => :-1\nEXISTS a b => :0\nDEL none => :0");
         assert_complete(&server, &counts);
         match round {
             // When there is free space again, the running server accepts writes again.
@@ -242,6 +242,21 @@ fn only_writes_fail_on_a_full_disk() {
         assert!(!client.run("BGREWRITEAOF").is_error());
         wait_until("the rewrite ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
     }
+}
+
+#[test]
+fn deleting_keys_frees_a_disk_that_they_have_filled() {
+    let Some(disk) = small_disk("deleting_keys_frees_a_disk", IMAGE_BYTES) else { return };
+    let (messages, arguments) = (DataDirectory::new(), arguments(&disk.path("")));
+    let arguments = arguments.each_ref().map(String::as_str);
+    let (server, mut counts) = (Server::start_on(&messages, &arguments), [0; WRITERS]);
+    write_until_full(&server, &mut counts);
+    check(&mut server.client(), "DEL 1:0 => :1");
+    let server = server.kill_and_restart(&messages, &arguments);
+    let mut client = server.client();
+    (0..counts[0]).for_each(|number| check(&mut client, &format!("UNLINK 0:{number} => :1")));
+    wait_until("writes work", || !client.command(&["SET", "large", &"v".repeat(2 << 20)]).is_error());
+    assert_eq!(client.run("DBSIZE"), Reply::Integer(counts[1] as i64));
 }
 
 /// If clients write the same keys again and again, the log must not fill the disk with old values.
@@ -788,7 +803,7 @@ fn punch_holes(log: &Path) {
 }
 
 #[test]
-fn a_store_into_the_journal_that_fails_is_an_error_and_no_crash() {
+fn a_store_into_the_journal_that_fails_is_an_error_that_ends_without_a_restart() {
     let Some(disk) = small_disk("a_store_into_the_journal_that_fails", LARGER_IMAGE_BYTES) else { return };
     let messages = DataDirectory::new();
     let path = disk.path("");
@@ -800,22 +815,21 @@ fn a_store_into_the_journal_that_fails_is_an_error_and_no_crash() {
     disk.fill_up_to(0);
     let set = |client: &mut Client, number: usize| client.run(&format!("SET key:{number} {number}"));
     let refused = (1..WRITES_MAX).find(|number| set(&mut client, *number).is_error()).expect("a write is refused");
-    wait_until("INFO shows the reason", || {
-        client.info("persistence", "log_stop_reason").contains("a page of the journal cannot be written")
-    });
+    assert!(server.log().contains("a page of the journal cannot be written"));
     let check_keys = |client: &mut Client| {
         for number in 0..refused {
             assert_eq!(client.run(&format!("GET key:{number}")), Reply::bulk(&number.to_string()));
         }
     };
     check_keys(&mut client);
-    assert!(client.run("DEL key:0").error().starts_with("MISCONF"));
-    assert!(client.run("WAITAOF 1 0 0").error().starts_with("MISCONF"));
-    server.kill();
     disk.empty();
+    wait_until("writes work", || !client.run("SET later 1").is_error());
+    check(&mut client, "WAITAOF 1 0 0 => [:1 :0]\nSET last 1 => +OK");
+    let digest = client.run("DEBUG DIGEST");
+    server.kill();
     server = Server::start_on(&messages, &arguments);
     check_keys(&mut server.client());
-    check(&mut server.client(), "SET resumed yes => +OK");
+    assert_eq!(server.client().run("DEBUG DIGEST"), digest);
 }
 
 #[test]

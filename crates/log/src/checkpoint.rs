@@ -34,13 +34,14 @@ pub use self::large_slots::{BaseMoment, LiveSlots};
 use self::small_slots::{SlotPlan, SlotRewriter, SlotRules};
 use super::compaction::{EffectClassifier, HistoryRebuilder, LiveKeyCounter, RawRecord};
 use super::journal::{Journal, JournalHeads};
-use super::journal_health::is_disk_full;
+use super::journal_health::{JournalError, is_disk_full};
 use super::manifest::{JournalBounds, SlotLog};
 use super::record;
 use super::segment::Segment;
 use super::slot_index::{PieceLimits, SlotIndex};
 use super::slot_log_batch::{SlotLogBatch, SlotLogError};
 use super::slot_log_reader::SlotFault;
+use super::space::{Purpose, SpaceAccount};
 use super::tablespace::{Tablespace, TablespaceVersion};
 use cairn_base::hash::KeyHasher;
 use cairn_base::key_slot::SlotId;
@@ -52,6 +53,10 @@ const PUBLISH_BYTES_MAX: u64 = 64 << 20;
 ///
 /// Also the threshold for a space check: before a larger write for one slot, the checkpoint checks the free disk space.
 const PUBLISH_BYTES_MIN: u64 = 1 << 20;
+
+/// If space is scarce, a log of at most this length is compacted whenever it has new records. Appends would need one
+/// write for each slot, while new logs are adjacent and share their writes. So the checkpoint ends sooner.
+const SHORT_LOG_BYTES: u64 = 16 << 10;
 
 /// Maximum time for the sync of the journal. If the sync takes longer, the checkpoint fails.
 const FSYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -91,6 +96,10 @@ pub trait JournalSource {
     fn journal_bounds(&self, checkpointed: &[Arc<Segment>]) -> JournalBounds;
     /// Returns how many bytes a checkpoint writes before it publishes them.
     fn publish_bytes(&self) -> u64;
+    /// Returns the account of the disk, if little space is left.
+    fn scarce_space(&self) -> Option<Arc<SpaceAccount>> {
+        None
+    }
 }
 
 impl JournalSource for Journal {
@@ -98,6 +107,7 @@ impl JournalSource for Journal {
         match self.wait_until_durable(self.ticket(), FSYNC_TIMEOUT) {
             Ok(true) => Ok(()),
             Ok(false) => Err(io::ErrorKind::TimedOut.into()),
+            Err(JournalError::Full) => Err(io::ErrorKind::StorageFull.into()),
             Err(_) => Err(io::Error::other("the journal has failed")),
         }
     }
@@ -110,7 +120,12 @@ impl JournalSource for Journal {
     /// Returns a quarter of the free disk space, clamped to the limits. The rest stays free for client writes during
     /// the checkpoint.
     fn publish_bytes(&self) -> u64 {
-        (self.free_bytes() / 4).clamp(PUBLISH_BYTES_MIN, PUBLISH_BYTES_MAX)
+        (self.space().free_bytes() / 4).clamp(PUBLISH_BYTES_MIN, PUBLISH_BYTES_MAX)
+    }
+
+    fn scarce_space(&self) -> Option<Arc<SpaceAccount>> {
+        self.update_account();
+        self.space().is_scarce().then(|| self.space().clone())
     }
 }
 
@@ -188,14 +203,20 @@ pub enum SlotProblem {
 }
 
 impl SlotProblem {
-    /// Checks that the new records of `slot` fit on the disk. They begin at offset `start` in the batch buffer. Skips
-    /// the check if they have at most `PUBLISH_BYTES_MIN` bytes.
+    /// Checks that the new records of `slot` fit on the disk. They begin at offset `start` in the batch buffer. Unless
+    /// space is scarce, skips the check if they have at most `PUBLISH_BYTES_MIN` bytes.
     ///
     /// If the records do not fit, removes them from the buffer and returns `NoSpace`. The slot keeps its old log. The
     /// checkpoint continues, because compacting other slots can free space.
-    fn check_space(slot: SlotId, batch: &mut SlotLogBatch<'_>, start: usize) -> Result<(), CheckpointSlotError> {
+    fn check_space(
+        slot: SlotId,
+        batch: &mut SlotLogBatch<'_>,
+        start: usize,
+        purpose: Purpose,
+    ) -> Result<(), CheckpointSlotError> {
         let bytes = batch.buffer().len() - start;
-        if bytes as u64 <= PUBLISH_BYTES_MIN || batch.has_space_for_buffer().map_err(CheckpointSlotError::Io)? {
+        let unchecked_bytes = if batch.scarce_space.is_some() { 0 } else { PUBLISH_BYTES_MIN };
+        if bytes as u64 <= unchecked_bytes || batch.has_space_for(0, purpose).map_err(CheckpointSlotError::Io)? {
             return Ok(());
         }
         batch.buffer().truncate(start);
@@ -300,12 +321,14 @@ impl Checkpointer {
         let index = SlotIndex::build_in_pieces(options.segments, &stored, storage, limits, &mut || pacer.pause());
         source.sync()?;
         let mut batch = tablespace.start_batch();
+        batch.scarce_space = source.scarce_space();
         let mut outcome = CheckpointOutcome::default();
         let damaged = options.segments.iter().filter(|segment| segment.is_damaged());
         let mut blocked_segments: BTreeSet<u64> = damaged.map(|segment| segment.number()).collect();
         std::thread::scope(|scope| {
             let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
             let mut helpers = Helpers::start(scope, pacer.helper_count(), work);
+            let mut publish_bytes = source.publish_bytes();
             for slot in SlotId::all_in_log() {
                 if pacer.is_cancelled() {
                     return Err(io::ErrorKind::Interrupted.into());
@@ -343,8 +366,9 @@ impl Checkpointer {
                 batch.flush_if_full(&mut || pacer.pause())?;
                 // The space of replaced logs can be freed only after a publication. So a checkpoint publishes often if
                 // the disk has little space.
-                if batch.added_bytes() >= source.publish_bytes() {
+                if batch.added_bytes() >= publish_bytes {
                     batch.publish(source.journal_bounds(&[]), &mut || pacer.pause())?;
+                    (publish_bytes, batch.scarce_space) = (source.publish_bytes(), source.scarce_space());
                 }
             }
             Ok(())
@@ -384,8 +408,14 @@ impl Checkpointer {
         if self.waiting_bases.contains_key(&slot) {
             return self.compact_large_slot(job);
         }
-        match self.rules.plan(slot, job.batch.base_version().slot_log(slot), pending, options, job.pacer) {
+        let log = job.batch.base_version().slot_log(slot);
+        let is_early = job.batch.scarce_space.is_some()
+            && (1..=SHORT_LOG_BYTES).contains(&log.bytes)
+            && !self.rules.is_compaction_due(log, pending, options);
+        let planned = CheckpointOptions { compact_all: options.compact_all || is_early, ..*options };
+        match self.rules.plan(slot, log, pending, &planned, job.pacer) {
             SlotPlan::Append => Ok(false),
+            SlotPlan::CompactLarge if is_early => Ok(false),
             SlotPlan::CompactLarge => self.compact_large_slot(job),
             SlotPlan::Compact => {
                 let (version, start) = (job.batch.base_version().clone(), job.batch.buffer().len());

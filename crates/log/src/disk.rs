@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -313,6 +314,15 @@ impl StorageFile for DiskFile {
 
     fn os_file(&self) -> Option<&File> {
         Some(&self.file)
+    }
+
+    unsafe fn map_again(&self, mapping: &Mapping) -> io::Result<()> {
+        let (address, fd) = (mapping.address_of(0).cast_mut().cast(), self.file.as_raw_fd());
+        let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_FIXED);
+        // SAFETY: the call replaces exactly the pages of the mapping, in one step. The caller guarantees that readers
+        // see the same bytes afterwards.
+        let mapped = unsafe { libc::mmap(address, mapping.len(), protection, flags, fd, 0) };
+        if mapped == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 }
 

@@ -29,6 +29,10 @@
 //! round reads the end of lane 2. This pass includes B but misses A. The second pass includes A. So the round syncs up
 //! to the ends of the second pass, and the `synced` records contain the ends of the first pass.
 //!
+//! **Errors.** After a failed sync, the system may treat pages as written although they are not on the disk. So the
+//! journal fails. The exception is a full disk, which refuses changed pages if the file system copies on write. The next
+//! rounds then write all records since the last sync again, and check them. No ticket is durable before that.
+//!
 //! **Policy.** Every policy runs rounds on request. If there are new changes, `Always` and `EverySecond` also run a
 //! round once per `fsync_period_ms`. With `Always`, the server requests a round for every write. Without new changes,
 //! the thread sleeps until a lane wakes it.
@@ -43,12 +47,15 @@ use parking_lot::{Condvar, Mutex};
 
 use super::journal::RECOVERED_GENERATION;
 use super::journal_core::JournalCore;
-use super::journal_health::{JournalError, JournalHealth};
+use super::journal_health::{JournalError, JournalHealth, is_disk_full};
+use super::replication::{OLD_POSITION_FILE_NAME, POSITION_FILE_NAME};
 use super::segment::{PREALLOCATE_STEP_BYTES, Segment, segment_file_name};
 use cairn_base::clock::{self, Ticks};
 
 /// Rounds that take at least this long are counted as delayed.
 const DELAYED_ROUND_US: u64 = 1_000_000;
+/// Time between two rounds in the state `Unwritten`.
+const REPAIR_PERIOD: Duration = Duration::from_millis(100);
 
 /// When changes become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,6 +180,8 @@ impl FsyncRounds {
             let Some(left) = timeout.checked_sub(passed).filter(|left| !left.is_zero()) else { return Ok(false) };
             if health.has_failed() || state.is_stopped {
                 return Err(JournalError::Failed);
+            } else if health.is_unwritten() {
+                return Err(JournalError::Full);
             }
             self.round_finished.wait_for(&mut state, left);
         }
@@ -247,8 +256,17 @@ pub fn run(core: &JournalCore) {
             break;
         }
         begun = clock::ticks();
-        if run_round(core, &mut lanes).is_err() {
-            break;
+        match (run_round(core, &mut lanes), &task) {
+            (Ok(()), _) => {}
+            (Err(JournalError::Full), FsyncTask::Round) => {
+                core.fsync_rounds.round_finished.notify_all();
+                std::thread::sleep(REPAIR_PERIOD);
+                continue;
+            }
+            (Err(_), _) => {
+                core.fail("the disk has no space for the last records");
+                break;
+            }
         }
         if let FsyncTask::Close = task {
             append_synced_records(core, &lanes);
@@ -277,7 +295,7 @@ fn next_task(core: &JournalCore, begun: Ticks) -> FsyncTask {
         if state.is_closing {
             return FsyncTask::Close;
         }
-        if state.last_requested > rounds.last_started.load(Ordering::Relaxed) {
+        if state.last_requested > rounds.last_started.load(Ordering::Relaxed) || core.health.is_unwritten() {
             return FsyncTask::Round;
         }
         let passed_ns = clock::ticks().nanos_since(begun);
@@ -309,6 +327,10 @@ fn run_round(core: &JournalCore, lanes: &mut [SyncedPosition]) -> Result<(), Jou
     if core.health.has_failed() {
         return Err(JournalError::Failed);
     }
+    let is_repair = core.health.is_unwritten();
+    if is_repair {
+        core.health.store_faults.repair(|| write_again(core))?;
+    }
     let mut reached = vec![None; lanes.len()];
     core.for_each_live_segment(|segment| {
         if segment.generation() != RECOVERED_GENERATION {
@@ -329,20 +351,51 @@ fn run_round(core: &JournalCore, lanes: &mut [SyncedPosition]) -> Result<(), Jou
         }
     }
     for (segment, end) in &dirty {
-        segment
-            .storage_file()
-            .map_or(Ok(()), |file| file.sync())
-            .and_then(|()| core.health.check_stores())
-            .map_err(|error| report_sync_error(core, segment, &error))?;
+        let synced = segment.storage_file().map_or(Ok(()), |file| file.sync());
+        synced.map_err(|error| report_sync_error(core, segment, &error))?;
+        if core.health.has_lost_stores() {
+            return Err(core.handle_lost_stores());
+        }
         segment.set_synced_end(*end);
+    }
+    if is_repair {
+        core.health.mark_written();
+        core.preallocator.wake();
     }
     lanes.copy_from_slice(&reached);
     rounds.finish_round(number, clock::ticks().nanos_since(began) / 1000);
     Ok(())
 }
 
+/// Writes all records again that no sync has made durable.
+fn write_again(core: &JournalCore) -> Result<(), JournalError> {
+    core.delete_spare_files();
+    core.delete_reserve_file();
+    if core.health.has_lost_stores() {
+        // The lost store may belong to the position in the replication stream. A restart must not trust that file.
+        for name in [OLD_POSITION_FILE_NAME, POSITION_FILE_NAME] {
+            if core.storage.remove(name).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+                return Err(JournalError::Full);
+            }
+        }
+    }
+    for (number, lane) in core.lanes.iter().enumerate() {
+        let (_lane, mut segments) = (lane.0.lock(), Vec::new());
+        // Recovered segments can have any lane.
+        let is_of_lane = |segment: &Segment| segment.lane() as usize % core.lanes.len() == number;
+        core.for_each_live_segment(|segment| segments.extend(is_of_lane(segment).then(|| segment.clone())));
+        for segment in segments {
+            if !segment.write_again().map_err(|_| JournalError::Full)? {
+                return Err(core.fail(&format!("{} has lost records", segment_file_name(segment.number()))));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn report_sync_error(core: &JournalCore, segment: &Segment, error: &io::Error) -> JournalError {
-    core.health.fail(&format!("syncing {}: {error}", segment_file_name(segment.number())))
+    let why = format!("syncing {}: {error}", segment_file_name(segment.number()));
+    if is_disk_full(error) { core.health.mark_unwritten(&why) } else { core.health.fail(&why) }
 }
 
 fn chunk_start(offset: usize) -> u64 {
@@ -377,11 +430,10 @@ mod tests {
             preallocator: PreallocatorSignal::default(),
             fsync_rounds: FsyncRounds::new(FsyncPolicy::Always, 0),
             last_segment: AtomicU64::new(0),
-            free_bytes: AtomicU64::new(0),
-            largest_slot_bytes: AtomicU64::new(0),
-            largest_slot_bytes_max: 0,
+            space: crate::space::SpaceAccount::open(Arc::new(SimulatedDisk::new(1, 4096)), 0).unwrap(),
             live_segments: Mutex::default(),
             spare_files: Mutex::default(),
+            reserve_creation: Mutex::default(),
         };
         assert_eq!((run_round(&core, &mut []), core.fsync_rounds.last_durable()), (Ok(()), 1));
         core.health.fail("test");

@@ -30,9 +30,9 @@
 //! space. The lane remembers the new generation, and the rotation that started this generation fails. The next rotation
 //! can succeed.
 //!
-//! **Space.** An append after a successful [`Journal::reserve`] allocates no disk space, because the preallocator has
-//! already allocated it. If an append must allocate space and the allocation fails, memory has a change that the log
-//! does not have. The journal then enters the state `Failed`.
+//! **Space.** The lanes get their disk space from the [`SpaceAccount`]. An append after a successful
+//! [`Journal::reserve`] allocates none. If an append must allocate space and the allocation fails, memory has a change
+//! that the log does not have. The journal then enters the state `Failed`.
 //!
 //! **Release.** When all records of a segment are in slot logs, the segment is released: its file loses its name. The
 //! segments of a lane are released in their order, so recovery never finds gaps in a lane. The file is used again when
@@ -49,7 +49,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::fsync::{self, FsyncPolicy, FsyncRounds, FsyncStats};
-use super::journal_core::{CHECKPOINT_SPACE_PARTS, JournalCore, LiveSegments};
+use super::journal_core::{JournalCore, LiveSegments};
 use super::journal_health::{JournalError, JournalHealth, JournalState, is_disk_full};
 use super::lane::{self, Lane, PaddedLane, SEGMENT_OVERHEAD_BYTES};
 use super::manifest::SegmentEnd;
@@ -57,6 +57,7 @@ use super::preallocator::{self, PreallocatorSignal};
 use super::record::{self, EFFECT_BYTES_MAX};
 use super::replication::StreamFile;
 use super::segment::{PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, Segment};
+use super::space::{self, Purpose, SpaceAccount, WRITE_FLOOR_STEPS};
 use super::storage::Storage;
 use super::transaction::{SlotChange, TransactionBuffer};
 use cairn_base::lock_order::{LockRank, OrderedMutex};
@@ -67,12 +68,8 @@ pub const RECOVERED_GENERATION: u64 = 0;
 
 /// The size of a segment is a multiple of this usual block size of file systems. Pages of memory may be larger.
 const SEGMENT_UNIT_BYTES: usize = 4096;
-/// The journal reserves at most one eighth of the file system, for preallocated files and for checkpoints.
-const KEPT_SPACE_DIVISOR: u64 = 8;
-/// Upper limit for the space that the journal reserves, on a large file system.
-const KEPT_SPACE_BYTES_MAX: u64 = 128 << 20;
 /// Lower limit for `preallocate_bytes` on small disks. The free space for checkpoints is a multiple of that option, and
-/// must not get too small. See [`JournalCore::checkpoint_space_bytes`].
+/// must not get too small.
 const PREALLOCATE_BYTES_MIN: usize = 512 << 10;
 
 /// Options of a new journal.
@@ -121,8 +118,8 @@ impl JournalOptions {
     fn fit_to_disk(&mut self, disk_bytes: u64) {
         // Count the reserved disk space in parts of `preallocate_bytes` each. A lane needs 2.5 parts: one for its
         // current segment, one for its next segment, and half a part in the reserve file. Checkpoints need the rest.
-        let kept_parts = self.lanes as u64 * 5 / 2 + CHECKPOINT_SPACE_PARTS as u64;
-        let affordable = (disk_bytes / KEPT_SPACE_DIVISOR).min(KEPT_SPACE_BYTES_MAX) / kept_parts;
+        let kept_parts = self.lanes as u64 * 5 / 2 + WRITE_FLOOR_STEPS;
+        let affordable = space::kept_bytes_max(disk_bytes) / kept_parts;
         let whole_steps = affordable as usize / PREALLOCATE_STEP_BYTES * PREALLOCATE_STEP_BYTES;
         self.preallocate_bytes = self.preallocate_bytes.min(whole_steps.max(PREALLOCATE_BYTES_MIN));
     }
@@ -152,8 +149,7 @@ impl Journal {
     /// Creates a journal that continues after the recovered segments.
     pub fn create(storage: Arc<dyn Storage>, mut options: JournalOptions) -> io::Result<Arc<Journal>> {
         options.segment_bytes = options.segment_bytes.max(SEGMENT_OVERHEAD_BYTES).next_multiple_of(SEGMENT_UNIT_BYTES);
-        let disk_bytes = storage.total_bytes()?;
-        options.fit_to_disk(disk_bytes);
+        options.fit_to_disk(storage.total_bytes()?);
         let recovered = std::mem::take(&mut options.recovered_segments);
         let generation = RECOVERED_GENERATION + 1;
         let mut core = JournalCore {
@@ -164,11 +160,10 @@ impl Journal {
             fsync_rounds: FsyncRounds::new(options.fsync_policy, options.last_fsync_round),
             last_segment: AtomicU64::new(options.first_segment.max(1) - 1),
             is_growing_fast: AtomicBool::new(false),
-            free_bytes: AtomicU64::new(storage.free_bytes()?),
-            largest_slot_bytes: AtomicU64::new(0),
-            largest_slot_bytes_max: (disk_bytes / KEPT_SPACE_DIVISOR).min(KEPT_SPACE_BYTES_MAX),
+            space: SpaceAccount::open(storage.clone(), options.preallocate_bytes)?,
             live_segments: Mutex::default(),
             spare_files: Mutex::default(),
+            reserve_creation: Mutex::default(),
             storage,
             options,
         };
@@ -196,20 +191,18 @@ impl Journal {
         Ok(Arc::new(journal))
     }
 
-    /// Starts to accept changes. Only the first call has an effect. If the disk is full, the call succeeds, and the
-    /// journal accepts changes when there is space.
+    /// Starts to accept changes. Only the first call has an effect. If the disk is full, the call succeeds. After
+    /// each error, the journal tries again in the background.
     pub fn start(&self) -> io::Result<()> {
         if !self.awaits_start.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
-        match self.core.start_lanes() {
-            Err(error) if is_disk_full(&error) || open_files::is_exhausted(&error) => {
-                self.core.handle_error("starting the journal", &error);
-            }
-            outcome => outcome?,
-        }
+        let started = self.core.start_lanes().or_else(|error| {
+            self.core.handle_error("starting the journal", &error);
+            if is_disk_full(&error) || open_files::is_exhausted(&error) { Ok(()) } else { Err(error) }
+        });
         self.threads.lock().push(spawn_background(&self.core, "log-prealloc", preallocator::run)?);
-        Ok(())
+        started
     }
 
     /// Returns true before the first call of [`Journal::start`].
@@ -220,7 +213,7 @@ impl Journal {
     // ---- appending -----------------------------------------------------------------------------------------------
 
     /// Appends a change. The caller holds the lock of the slot. After a [`Journal::reserve`] for enough bytes, this
-    /// only fails if the journal has failed.
+    /// only fails in the states `Failed` and `Unwritten`. In the second state, the journal stores the change later.
     #[inline]
     pub fn append(&self, lane: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
         let effect_bytes = record::effect_bytes(change.arguments);
@@ -242,29 +235,34 @@ impl Journal {
             return Err(JournalError::Failed);
         }
         let appended = core.lanes[lane].0.lock().append(core, bytes, write);
-        appended.and_then(|()| core.health.check_stores()).map_err(|error| {
-            let stopped = core.health.fail(&lane::describe_append_error(&error));
-            core.fsync_rounds.wake_all();
-            stopped
-        })
+        appended.map_err(|error| core.fail(&format!("a change is in memory but not in the log: {error}")))?;
+        if core.health.has_lost_stores() { Err(core.handle_lost_stores()) } else { Ok(()) }
     }
 
-    /// Makes sure that records of `bytes` bytes can be appended to this lane without allocating disk space. Must be
-    /// called before the change is made in memory. Replaces the previous reservation of the lane. The call is very fast
-    /// if the change is small and the preallocator has enough space ready.
+    /// Makes sure that records of `bytes` bytes can be appended to this lane without allocating disk space. Replaces
+    /// the previous reservation of the lane. The call is very fast if the change is small and the preallocator has
+    /// enough space ready.
     ///
     /// A record needs `record::record_bytes(record::effect_bytes(arguments))` bytes. Fails if `bytes` is more than a
-    /// record can have, or if a large change would leave no space for its checkpoint.
+    /// record can have, or if the state of the journal or the account refuses the purpose.
     #[inline]
-    pub fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        self.core.health.check_writable()?;
-        self.reserve_space(lane, bytes)
+    pub fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        let core = &*self.core;
+        if core.health.is_running() && core.lanes[lane].has_headroom() && bytes <= lane::headroom_bytes(core) {
+            return Ok(());
+        }
+        self.reserve_with_lock(lane, bytes, purpose)
     }
 
-    /// Like [`Journal::reserve`], but for the rest of a transaction that has already changed memory. It can use
-    /// preallocated space even in the state `Full`.
-    pub fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        if self.core.health.has_failed() { Err(JournalError::Failed) } else { self.reserve_space(lane, bytes) }
+    #[cold]
+    fn reserve_with_lock(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        let core = &*self.core;
+        core.health.check_accepts(purpose)?;
+        if bytes > EFFECT_BYTES_MAX {
+            return Err(JournalError::TooLarge);
+        }
+        let reserved = core.lanes[lane].0.lock().reserve(core, bytes, purpose);
+        reserved.map_err(|error| core.handle_error("reserving space in the journal", &error))
     }
 
     /// Ends the reservation of this lane, and frees the disk space that it has not used. The thread of the lane calls
@@ -275,23 +273,6 @@ impl Journal {
         if lane.has_large_reservation() {
             lane.0.lock().end_reservation(&self.core);
         }
-    }
-
-    #[inline]
-    fn reserve_space(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        let core = &*self.core;
-        if bytes > EFFECT_BYTES_MAX {
-            return Err(JournalError::TooLarge);
-        } else if bytes > core.options.preallocate_bytes {
-            let checked = core.check_space_for_large_change(lane, bytes);
-            checked.map_err(|error| core.handle_error("reserving space for a large change", &error))?;
-        }
-        let lane = &core.lanes[lane];
-        if lane.has_headroom() && bytes <= lane::headroom_bytes(core) {
-            return Ok(());
-        }
-        let reserved = lane.0.lock().reserve(core, bytes);
-        reserved.map_err(|error| core.handle_error("reserving space in the journal", &error))
     }
 
     // ---- segments ------------------------------------------------------------------------------------------------
@@ -335,6 +316,7 @@ impl Journal {
     pub fn release(&self, segments: &[Arc<Segment>]) {
         let releasable = self.core.live_segments.lock().take_releasable(segments);
         releasable.into_iter().for_each(|segment| self.core.recycle_segment(segment));
+        self.core.update_account();
         self.core.preallocator.wake();
     }
 
@@ -361,14 +343,18 @@ impl Journal {
         self.core.delete_spare_files();
     }
 
+    /// Takes the space of the reserve file back after a start on a full disk, before other programs take it. Recovery
+    /// has removed the file.
+    pub fn restore_reserve_file(&self) {
+        if !self.is_running() {
+            // After an error, the file has the space that was free.
+            let _ = self.core.create_reserve_file(Purpose::Reclaim);
+        }
+    }
+
     /// Deletes the reserve file, so that a rotation or a checkpoint can use its space. Returns false if there is none.
     pub fn delete_reserve_file(&self) -> bool {
         self.core.delete_reserve_file()
-    }
-
-    /// Sets the length of the largest slot log. The journal leaves space to compact it.
-    pub fn set_largest_slot_bytes(&self, bytes: u64) {
-        self.core.largest_slot_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns the information for the next manifest. `checkpointed` are the segments that will be released when the
@@ -414,15 +400,18 @@ impl Journal {
         self.core.appended_bytes()
     }
 
-    /// Updates [`Journal::free_bytes`] in the background, and removes written pages from the memory of the process.
+    /// Updates the account in the background, and removes written pages from the memory of the process.
     pub fn check_disk(&self) {
         self.core.preallocator.wake();
     }
 
-    /// Returns how much disk space the journal can still use, as of the last check. The space that checkpoints need is
-    /// not included.
-    pub fn free_bytes(&self) -> u64 {
-        self.core.free_bytes.load(Ordering::Relaxed)
+    /// Updates the account now.
+    pub(crate) fn update_account(&self) {
+        self.core.update_account();
+    }
+
+    pub fn space(&self) -> &Arc<SpaceAccount> {
+        &self.core.space
     }
 
     // ---- health --------------------------------------------------------------------------------------------------
@@ -430,12 +419,6 @@ impl Journal {
     #[inline]
     pub fn is_running(&self) -> bool {
         self.core.health.is_running()
-    }
-
-    /// Returns an error if the journal accepts no changes now.
-    #[inline]
-    pub fn check_writable(&self) -> Result<(), JournalError> {
-        self.core.health.check_writable()
     }
 
     pub fn state(&self) -> JournalState {
@@ -449,8 +432,7 @@ impl Journal {
 
     /// Changes the state of the journal to `Failed`. Called if memory and the log do not have the same changes.
     pub fn fail(&self, why: &str) {
-        self.core.health.fail(why);
-        self.core.fsync_rounds.wake_all();
+        self.core.fail(why);
     }
 
     // ---- durability ----------------------------------------------------------------------------------------------
@@ -550,8 +532,7 @@ fn spawn_background(core: &Arc<JournalCore>, name: &str, work: fn(&JournalCore))
     let core = Arc::clone(core);
     thread::Builder::new().name(name.into()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| work(&core))).is_err() {
-            core.health.fail("a thread of the journal has panicked");
-            core.fsync_rounds.wake_all();
+            core.fail("a thread of the journal has panicked");
         }
     })
 }

@@ -5,13 +5,8 @@
 //! highest segment number that recovery has found. Recovery treats all segments above this number as live. So recovery
 //! also finds the first segments of the lanes.
 //!
-//! **Space for checkpoints.** Only a checkpoint can free the space of the journal, but a checkpoint needs space itself:
-//! - A checkpoint starts with a rotation, which needs new segments. So the journal keeps a reserve file, which is
-//!   deleted if the disk is full.
-//! - A checkpoint writes slot logs before it frees any space. So the journal leaves some free disk space for
-//!   checkpoints. Only a rotation may use this space.
-//!
-//! Without the reserve file and the free space, a journal that has filled the disk would stay full forever.
+//! **The reserve file.** The account leaves free space for the work that frees space, but other programs can take it.
+//! So the journal also keeps some space in a file, and deletes this file if such work finds the disk full.
 //!
 //! Locks: a thread that holds the lock of a lane may lock `live_segments` or `spare_files`, but not both at once.
 //! `spare_files` stays locked while a file is renamed or removed, so a thread that locks it may have to wait for the
@@ -25,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::fsync::{FsyncPolicy, FsyncRounds};
 use super::journal::JournalOptions;
-use super::journal_health::{JournalError, JournalHealth};
+use super::journal_health::{JournalError, JournalHealth, is_disk_full};
 use super::lane::PaddedLane;
 use super::lane::SEGMENT_OVERHEAD_BYTES;
 use super::preallocator::PreallocatorSignal;
@@ -33,11 +28,11 @@ use super::segment::{
     PREALLOCATE_STEP_BYTES, Preallocation, SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter,
     segment_file_name, spare_file_name,
 };
-use super::storage::Storage;
+use super::space::{JournalDebt, Purpose, SpaceAccount};
+use super::storage::{Storage, StorageFile};
 use cairn_base::clock;
+use cairn_base::random::Rng;
 
-/// Free space that is left to checkpoints, in multiples of `preallocate_bytes`.
-pub const CHECKPOINT_SPACE_PARTS: usize = 6;
 /// Number in the name of the reserve file. No segment has this number.
 const RESERVE_FILE_NUMBER: u64 = 0;
 
@@ -53,14 +48,11 @@ pub struct JournalCore {
     pub last_segment: AtomicU64,
     /// Set by the preallocator.
     pub is_growing_fast: AtomicBool,
-    /// Free space of the disk, without the space that is left to checkpoints.
-    pub free_bytes: AtomicU64,
-    /// Length of the largest slot log.
-    pub largest_slot_bytes: AtomicU64,
-    /// Upper limit for the extra disk space that stays free to compact the largest slot log.
-    pub largest_slot_bytes_max: u64,
+    pub space: Arc<SpaceAccount>,
     pub live_segments: Mutex<LiveSegments>,
     pub spare_files: Mutex<SpareFiles>,
+    /// Held while the reserve file is created.
+    pub reserve_creation: Mutex<()>,
 }
 
 /// Segments with records that are not in slot logs yet.
@@ -87,16 +79,34 @@ pub struct SpareFiles {
     ready: Vec<SegmentFile>,
     /// True if the reserve file exists.
     has_reserve_file: bool,
+    /// True if the reserve file has all its space.
+    is_reserve_complete: bool,
 }
 
 impl JournalCore {
     /// Handles a failed allocation: see [`JournalHealth::handle_error`]. Also ends the sleep of the preallocator,
-    /// because only that thread ends the states `Full` and `OutOfFiles`.
+    /// because only that thread ends the states `Full` and `Interrupted`.
     #[cold]
     pub(super) fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
         let refusal = self.health.handle_error(doing, error);
         // The preallocator retries after one second, so the persistence thread has time to see the state `Full`.
         self.preallocator.end_sleep();
+        refusal
+    }
+
+    /// Enters the state `Failed`, and wakes all that wait for a sync.
+    #[cold]
+    pub(super) fn fail(&self, why: &str) -> JournalError {
+        let refusal = self.health.fail(why);
+        self.fsync_rounds.wake_all();
+        refusal
+    }
+
+    /// Enters the state `Unwritten` after a store into a segment has failed. The next fsync round repairs this.
+    #[cold]
+    pub(super) fn handle_lost_stores(&self) -> JournalError {
+        let refusal = self.health.mark_unwritten("a page of the journal cannot be written");
+        self.fsync_rounds.request_round();
         refusal
     }
 
@@ -140,48 +150,72 @@ impl JournalCore {
                 })?
             }
         };
-        self.storage.sync_directory()?;
+        if let Err(error) = self.storage.sync_directory() {
+            if !is_disk_full(&error) {
+                self.fail(&format!("syncing the directory: {error}"));
+            }
+            self.return_unused_file(file);
+            return Err(error);
+        }
         Ok(file)
     }
 
-    /// Preallocates a segment up to offset `target`. Fails if the disk has too little free space for a checkpoint. A
-    /// checkpoint needs space for a copy of all unreleased changes, because it copies them before it releases their
-    /// segments.
-    pub fn preallocate(&self, file: &SegmentFile, target: usize) -> io::Result<()> {
-        if target.min(file.capacity()) > file.preallocated_bytes() {
-            self.check_free_space(self.checkpoint_space_bytes() + self.unreleased_bytes() as usize)?;
-        }
-        file.preallocate(target, self.preallocation(target))
-    }
-
-    /// Fails if the lane must allocate space for a change, and the disk cannot also hold its copy for the checkpoint.
-    /// Locks the lane, and deletes the spare files if space is short. Does not count the reservations of other lanes.
-    pub(super) fn check_space_for_large_change(&self, lane: usize, bytes: usize) -> io::Result<()> {
-        let missing_bytes = self.lanes[lane].0.lock().missing_bytes(bytes);
-        if missing_bytes == 0 {
-            return Ok(());
-        }
-        let needed = missing_bytes + bytes + self.checkpoint_space_bytes() + self.unreleased_bytes() as usize;
-        match self.check_free_space(needed) {
-            Err(_) if self.delete_spare_files() => self.check_free_space(needed),
-            checked => checked,
+    /// Preallocates a segment up to offset `target`, if the account allows it.
+    pub fn preallocate(&self, file: &SegmentFile, target: usize, purpose: Purpose) -> io::Result<()> {
+        loop {
+            let missing_bytes = target.min(file.capacity()).saturating_sub(file.preallocated_bytes());
+            if missing_bytes == 0 {
+                return Ok(());
+            }
+            self.update_account();
+            let filled = self.space.claim(purpose, missing_bytes as u64).and_then(|_claim| {
+                // The debt includes a large reservation before its claim ends.
+                file.preallocate(target, self.preallocation(target)).map(|()| self.update_account())
+            });
+            let frees_space = || self.delete_spare_files() || purpose == Purpose::Reclaim && self.delete_reserve_file();
+            if !(filled.as_ref().is_err_and(is_disk_full) && frees_space()) {
+                return filled;
+            }
         }
     }
 
-    /// Returns how many bytes the journal leaves free for checkpoints: a base amount plus the length of the largest
-    /// slot log. The base amount is 24 MiB by default, and 3 MiB on the smallest disks.
-    ///
-    /// This is enough for one checkpoint step on a full disk. A step writes 1 MiB of records (or one larger slot log),
-    /// and a manifest below 1 MiB. After each step, the checkpoint can free space.
-    pub fn checkpoint_space_bytes(&self) -> usize {
-        let slot_bytes = self.largest_slot_bytes.load(Ordering::Relaxed).min(self.largest_slot_bytes_max);
-        CHECKPOINT_SPACE_PARTS * self.options.preallocate_bytes + slot_bytes as usize
+    /// Enters the state `Full` if the account has no space for more writes.
+    pub fn check_account(&self) {
+        self.update_account();
+        if let Err(error) = self.space.claim(Purpose::Write, 0) {
+            self.handle_error("keeping space for the next checkpoint", &error);
+        }
     }
 
-    /// Starts the first segment of every lane. After an error, no lane has a segment.
+    /// Tells the account how much space the live segments still need.
+    pub fn update_account(&self) {
+        let (mut debt, usual_bytes) = (JournalDebt::default(), self.options.preallocate_bytes + PREALLOCATE_STEP_BYTES);
+        // The lock also orders the updates of several threads.
+        let live = self.live_segments.lock();
+        for segment in &live.segments {
+            let (file, end) = (segment.segment_file(), segment.end());
+            let used_end = if segment.is_sealed() { end } else { file.preallocated_bytes() };
+            let reserved_end = end.max(used_end.saturating_sub(usual_bytes));
+            // This costs a system call, and the usual space of a lane matters only on a nearly full disk.
+            if segment.synced_end() < used_end && (reserved_end > end || self.space.is_scarce()) {
+                debt.unbacked_bytes += file.unbacked_bytes(used_end as u64);
+            }
+            debt.record_bytes += (reserved_end - SEGMENT_HEADER_BYTES) as u64;
+        }
+        self.space.update(debt);
+    }
+
+    /// Starts the first segment of every lane. After an error, no lane has a segment. If the disk is full, the lanes
+    /// get only a little space, for removals.
     pub fn start_lanes(&self) -> io::Result<()> {
-        let wanted_bytes = SEGMENT_OVERHEAD_BYTES.max(self.options.preallocate_bytes);
-        self.check_free_space(self.lanes.len() * wanted_bytes + self.checkpoint_space_bytes())?;
+        let mut wanted_bytes = SEGMENT_OVERHEAD_BYTES.max(self.options.preallocate_bytes);
+        self.update_account();
+        if let Err(error) = self.space.claim(Purpose::Write, (self.lanes.len() * wanted_bytes / 2) as u64) {
+            self.handle_error("starting the journal", &error);
+            wanted_bytes = wanted_bytes.min(PREALLOCATE_STEP_BYTES);
+        }
+        // The first manifest needs space, too.
+        drop(self.space.claim(Purpose::Growth, (self.lanes.len() * wanted_bytes) as u64)?);
         let mut files = Vec::new();
         for _ in &self.lanes {
             let prepared = self.prepare_segment_file(0).and_then(|file| {
@@ -194,14 +228,14 @@ impl JournalCore {
                 return prepared;
             }
         }
+        // Add the first segments of all lanes at once, so a manifest lists all or none. The lock also covers the
+        // headers, so that a repair sees each segment with a lost store.
+        let mut live = self.live_segments.lock();
         let start = |(number, file)| SegmentWriter::start_segment(file, number, 0, 0, clock::unix_ms());
         let writers: Vec<SegmentWriter> = (0..).zip(files).map(start).collect();
-        {
-            // Add the first segments of all lanes at once, so a manifest lists all or none.
-            let mut live = self.live_segments.lock();
-            live.segments.extend(writers.iter().map(|writer| Arc::clone(writer.segment())));
-            live.last_segment_before_start = None;
-        }
+        live.segments.extend(writers.iter().map(|writer| Arc::clone(writer.segment())));
+        live.last_segment_before_start = None;
+        drop(live);
         for (lane, writer) in self.lanes.iter().zip(writers) {
             lane.0.lock().start(self, writer);
         }
@@ -212,9 +246,11 @@ impl JournalCore {
         self.live_segments.lock().last_segment_before_start.is_none()
     }
 
-    /// Creates the reserve file if it does not exist.
-    pub fn create_reserve_file(&self) -> io::Result<()> {
-        if self.spare_files.lock().has_reserve_file {
+    /// Creates the reserve file, unless it is complete. For `Reclaim`, the file gets as much of its space as is free.
+    pub fn create_reserve_file(&self, purpose: Purpose) -> io::Result<()> {
+        // Two threads would empty each other's file.
+        let _creation = self.reserve_creation.lock();
+        if self.spare_files.lock().is_reserve_complete {
             return Ok(());
         }
         // The space that a rotation preallocates for each lane.
@@ -222,24 +258,19 @@ impl JournalCore {
             .next_multiple_of(self.preallocation(0).step_bytes())
             .min(self.options.segment_bytes);
         let bytes = self.lanes.len() * lane_bytes;
-        self.check_free_space(bytes + self.checkpoint_space_bytes())?;
-        let file = self.storage.create(&spare_file_name(RESERVE_FILE_NUMBER))?;
-        for from in (0..bytes).step_by(PREALLOCATE_STEP_BYTES) {
-            Preallocation::Reserve.fill(&*file, from..bytes.min(from + PREALLOCATE_STEP_BYTES))?;
-        }
-        self.spare_files.lock().has_reserve_file = true;
-        Ok(())
-    }
-
-    /// Fails if the disk has less than `bytes` of free space. Callers check this before they write a file, so that they
-    /// need not remove an incomplete file.
-    fn check_free_space(&self, bytes: usize) -> io::Result<()> {
-        if self.storage.free_bytes()? < bytes as u64 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        // The file needs no copy, and a change claims twice its size.
+        let _claim = self.space.claim(purpose, if purpose == Purpose::Reclaim { 0 } else { bytes as u64 / 2 })?;
+        let filled = fill_reserve_file(&*self.storage.create(&spare_file_name(RESERVE_FILE_NUMBER))?, bytes);
+        let mut spare_files = self.spare_files.lock();
+        (spare_files.has_reserve_file, spare_files.is_reserve_complete) = (true, filled.is_ok());
+        filled
     }
 
     /// Deletes the reserve file, so that its space can be used. Returns false if there is none.
     pub fn delete_reserve_file(&self) -> bool {
-        let has_reserve = std::mem::take(&mut self.spare_files.lock().has_reserve_file);
+        let mut spare_files = self.spare_files.lock();
+        spare_files.is_reserve_complete = false;
+        let has_reserve = std::mem::take(&mut spare_files.has_reserve_file);
         has_reserve && self.storage.remove(&spare_file_name(RESERVE_FILE_NUMBER)).is_ok()
     }
 
@@ -299,10 +330,6 @@ impl JournalCore {
         !ready.is_empty()
     }
 
-    pub fn set_free_bytes(&self, bytes: u64) {
-        self.free_bytes.store(bytes, Ordering::Relaxed);
-    }
-
     /// Renames the file of a released segment to a spare file, for reuse. Deletes the file instead if there are enough
     /// spare files, or if its size differs from `segment_bytes`.
     pub fn recycle_segment(&self, segment: Arc<Segment>) {
@@ -324,6 +351,22 @@ impl JournalCore {
             }
         }
     }
+}
+
+fn fill_reserve_file(file: &dyn StorageFile, bytes: usize) -> io::Result<()> {
+    let steps =
+        || (0..bytes).step_by(PREALLOCATE_STEP_BYTES).map(|from| from..bytes.min(from + PREALLOCATE_STEP_BYTES));
+    steps().try_for_each(|step| Preallocation::Reserve.fill(file, step).map(drop))?;
+    if file.disk_bytes()? >= bytes as u64 {
+        return Ok(());
+    }
+    // A file system that copies on write gives space only to bytes that it cannot compress.
+    let mut rng = Rng::from_seed(0);
+    steps().try_for_each(|step| {
+        let noise: Vec<u8> =
+            std::iter::repeat_with(|| rng.next_u64().to_le_bytes()).flatten().take(step.len()).collect();
+        file.write_at(&noise, step.start as u64)
+    })
 }
 
 impl LiveSegments {

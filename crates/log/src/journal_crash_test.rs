@@ -17,6 +17,7 @@ use super::journal_health::{JournalError, JournalState};
 use super::journal_recovery::{ExpectedJournal, RecoveredJournal, RecoveryMode, recover_journal};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::simulated_disk::{DiskOperation, SimulatedDisk};
+use super::space::Purpose;
 use super::storage::Storage;
 use super::transaction::{SlotChange, TransactionBuffer};
 use cairn_base::key_slot::SlotId;
@@ -72,10 +73,10 @@ impl TestModel {
         let mut rng = Rng::from_seed(seed);
         let mut parts = TransactionBuffer::default();
         for _ in 0..rng.below(300) {
-            match journal.reserve(lane, 4096) {
+            match journal.reserve(lane, 4096, Purpose::Write) {
                 Ok(()) => {}
                 Err(JournalError::Failed | JournalError::TooLarge) => return,
-                Err(JournalError::Full | JournalError::OutOfFiles) => {
+                Err(JournalError::Full | JournalError::Interrupted) => {
                     thread::sleep(Duration::from_millis(1));
                     continue;
                 }

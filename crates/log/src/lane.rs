@@ -13,7 +13,7 @@
 //! before it changes anything in memory. This is safe: no other thread uses the space, and a rotation fails unless the
 //! new segment has as much space.
 //!
-//! **Large reservations.** The journal checks the space for a checkpoint only when it allocates space. So a lane frees
+//! **Large reservations.** A lane asks the account only when it allocates space. So a lane frees
 //! the space that a large reservation has not used. Otherwise later changes could fill this space without a check.
 
 use std::io;
@@ -21,12 +21,13 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::extents::UNIT_BYTES;
 use super::journal_core::JournalCore;
-use super::journal_health::is_disk_full;
 use super::record::{self, EFFECT_BYTES_MAX, RecordHeader, RecordKind};
-use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter};
+use super::segment::{PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter};
+use super::space::Purpose;
+use cairn_base::clock;
 use cairn_base::lock_order::{LockRank, OrderedMutex};
-use cairn_base::{clock, open_files};
 
 /// Length of a `sealed` record. Every segment keeps space for one.
 const SEALED_RECORD_BYTES: usize = 40;
@@ -87,6 +88,8 @@ pub struct Lane {
     pub needs_synced_record: bool,
     /// Bytes that are reserved but not yet appended.
     reserved_bytes: usize,
+    /// Number of the segment and offset at which the lane has last checked the account.
+    checked_at: (u64, usize),
     /// File for the next segment. It may be preallocated.
     pub next_file: Option<SegmentFile>,
 }
@@ -104,6 +107,7 @@ impl Lane {
             has_changes: false,
             needs_synced_record: false,
             reserved_bytes: 0,
+            checked_at: (0, 0),
             next_file: None,
         }
     }
@@ -125,12 +129,13 @@ impl Lane {
     pub fn append(&mut self, core: &JournalCore, bytes: usize, write: impl FnOnce(&mut [u8], u64)) -> io::Result<()> {
         let is_fast = self.fits_fast_path(core, bytes);
         if !is_fast {
-            self.make_room(core, bytes)?;
+            self.make_room(core, bytes, Purpose::Reclaim)?;
         }
         self.writer.append(bytes, write);
         if !is_fast {
             // This change may have used the headroom.
             self.update_fast_path(core);
+            self.check_account_if_due(core);
         }
         self.has_changes = true;
         if !self.needs_synced_record {
@@ -141,10 +146,23 @@ impl Lane {
         Ok(())
     }
 
-    /// Makes sure that this many bytes can be appended, even after a rotation. After an error, the previous
-    /// reservation stays.
-    #[inline]
-    pub fn reserve(&mut self, core: &JournalCore, bytes: usize) -> io::Result<()> {
+    /// Checks the account if space is scarce. The preallocator does this too, but it can be late.
+    #[cold]
+    fn check_account_if_due(&mut self, core: &JournalCore) {
+        let (at, (number, offset)) = ((self.writer.segment().number(), self.writer.end()), self.checked_at);
+        if at >= (number, offset + headroom_bytes(core)) && core.space.is_scarce() && core.health.is_running() {
+            self.checked_at = at;
+            core.check_account();
+        }
+    }
+
+    /// Makes sure that this many bytes can be appended, even after a rotation. After an error, only a reservation
+    /// within the headroom stays.
+    pub fn reserve(&mut self, core: &JournalCore, bytes: usize, purpose: Purpose) -> io::Result<()> {
+        if self.reserved_bytes > headroom_bytes(core) && self.end_in_segment(bytes).is_none() {
+            // A growing transaction moves to a new segment, and must not have its space in both.
+            self.end_reservation(core);
+        }
         let previous = mem::replace(&mut self.reserved_bytes, bytes);
         if bytes > headroom_bytes(core) {
             self.flags(core).has_large_reservation.store(true, Ordering::Relaxed);
@@ -152,7 +170,9 @@ impl Lane {
         if self.fits_fast_path(core, bytes) {
             return Ok(());
         }
-        self.make_room(core, bytes).inspect_err(|_| self.reserved_bytes = previous)
+        self.make_room(core, bytes, purpose).inspect_err(|_| self.reserved_bytes = previous)?;
+        self.check_account_if_due(core);
+        Ok(())
     }
 
     /// Ends the reservation, and frees all unused space except for the usual `preallocate_bytes`.
@@ -160,17 +180,12 @@ impl Lane {
     pub fn end_reservation(&mut self, core: &JournalCore) {
         self.reserved_bytes = 0;
         self.flags(core).has_large_reservation.store(false, Ordering::Relaxed);
-        self.writer.shrink(core.options.preallocate_bytes);
+        self.writer.shrink(core.options.preallocate_bytes, PREALLOCATE_STEP_BYTES);
         self.update_fast_path(core);
     }
 
     fn flags<'c>(&self, core: &'c JournalCore) -> &'c LaneFlags {
         &core.lanes[self.number as usize].1
-    }
-
-    /// Returns the disk space that a reservation of `bytes` bytes must allocate. For a new segment, this is `bytes`.
-    pub fn missing_bytes(&self, bytes: usize) -> usize {
-        if self.end_in_segment(bytes).is_none() { bytes } else { bytes.saturating_sub(self.writer.available_bytes()) }
     }
 
     /// Returns the length of the segment with `bytes` more bytes and its `sealed` record, or `None` if they do not fit.
@@ -186,7 +201,7 @@ impl Lane {
     }
 
     #[cold]
-    fn make_room(&mut self, core: &JournalCore, bytes: usize) -> io::Result<()> {
+    fn make_room(&mut self, core: &JournalCore, bytes: usize, purpose: Purpose) -> io::Result<()> {
         if bytes > EFFECT_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
@@ -197,15 +212,15 @@ impl Lane {
         let generation = core.generation.load(Ordering::Relaxed);
         let mut switched = Ok(());
         if self.generation != generation {
-            switched = self.switch_generation(core, bytes, generation);
+            switched = self.switch_generation(core, bytes, generation, purpose);
             if let Err(error) = &switched {
                 core.handle_error("starting a segment", error);
             }
         }
         let file = self.writer.segment().segment_file();
         match self.end_in_segment(bytes) {
-            None => switched.and_then(|()| self.start_next_segment(core, bytes, generation))?,
-            Some(end) if end > file.preallocated_bytes() => core.preallocate(file, end)?,
+            None => switched.and_then(|()| self.start_next_segment(core, bytes, generation, purpose))?,
+            Some(end) if end > file.preallocated_bytes() => core.preallocate(file, end, purpose)?,
             Some(_) => {}
         }
         if self.generation != generation {
@@ -246,29 +261,29 @@ impl Lane {
     }
 
     /// Changes the generation of the lane. If the segment has changes, starts a new segment.
-    fn switch_generation(&mut self, core: &JournalCore, bytes: usize, generation: u64) -> io::Result<()> {
+    fn switch_generation(
+        &mut self,
+        core: &JournalCore,
+        bytes: usize,
+        generation: u64,
+        purpose: Purpose,
+    ) -> io::Result<()> {
         if self.has_changes {
-            return self.start_next_segment(core, bytes, generation);
+            return self.start_next_segment(core, bytes, generation, purpose);
         }
         self.writer.set_generation(generation);
         self.generation = generation;
         Ok(())
     }
 
-    /// Returns a file for the next segment with enough preallocated space. Only a rotation may use the space that is
-    /// left to checkpoints.
-    fn take_next_file(&mut self, core: &JournalCore, bytes: usize, is_rotation: bool) -> io::Result<SegmentFile> {
+    /// Returns a file for the next segment with enough preallocated space.
+    fn take_next_file(&mut self, core: &JournalCore, bytes: usize, purpose: Purpose) -> io::Result<SegmentFile> {
         let wanted = bytes + SEGMENT_OVERHEAD_BYTES;
         let mut file = match self.next_file.take_if(|next| next.capacity() >= wanted) {
             Some(file) => file,
             None => core.prepare_segment_file(wanted)?,
         };
-        let filled = if is_rotation {
-            file.preallocate(wanted, core.preallocation(wanted))
-        } else {
-            core.preallocate(&file, wanted)
-        };
-        match filled {
+        match core.preallocate(&file, wanted, purpose) {
             Ok(()) => Ok(file),
             Err(error) => {
                 file.shrink(core.options.preallocate_bytes);
@@ -285,11 +300,17 @@ impl Lane {
     ///
     /// Preallocates space for at least `bytes` bytes. A rotation passes 0: then the space must cover `reserved_bytes`
     /// or [`headroom_bytes`], whichever is larger.
-    fn start_next_segment(&mut self, core: &JournalCore, bytes: usize, generation: u64) -> io::Result<()> {
+    fn start_next_segment(
+        &mut self,
+        core: &JournalCore,
+        bytes: usize,
+        generation: u64,
+        purpose: Purpose,
+    ) -> io::Result<()> {
         let headroom = self.reserved_bytes.max(headroom_bytes(core));
-        let file = match self.take_next_file(core, bytes.max(headroom), bytes == 0) {
+        let file = match self.take_next_file(core, bytes.max(headroom), purpose) {
             // There is no space for the whole headroom, but space for the change is enough.
-            Err(_) if bytes > 0 && bytes < headroom => self.take_next_file(core, bytes, false)?,
+            Err(_) if bytes > 0 && bytes < headroom => self.take_next_file(core, bytes, purpose)?,
             taken => taken?,
         };
         let before = self.writer.segment().number();
@@ -302,7 +323,11 @@ impl Lane {
         // an fsync round sees the new segment, it also syncs the whole old segment.
         core.add_live_segment(Arc::clone(writer.segment()));
         let mut old_writer = mem::replace(&mut self.writer, writer);
-        old_writer.shrink(core.options.preallocate_bytes);
+        // The space helps the next user of the file. But on a full disk, the next rotation needs it.
+        match core.health.is_running() {
+            true => old_writer.shrink(core.options.preallocate_bytes, PREALLOCATE_STEP_BYTES),
+            false => old_writer.shrink(0, UNIT_BYTES as usize),
+        }
         old_writer.seal();
         self.generation = generation;
         self.has_changes = false;
@@ -317,7 +342,11 @@ impl Lane {
         if self.failed_generation >= generation {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if self.generation < generation { self.switch_generation(core, 0, generation) } else { Ok(()) }
+        if self.generation < generation {
+            self.switch_generation(core, 0, generation, Purpose::Reclaim)
+        } else {
+            Ok(())
+        }
     }
 
     /// Appends a `synced` record, which states that the first `synced` bytes of segment `number` are durable. `number`
@@ -353,14 +382,4 @@ const _: () = assert!((record::RECORD_HEADER_BYTES + 2 + 16).next_multiple_of(8)
 
 fn control_header(kind: RecordKind, sequence: u64) -> RecordHeader {
     RecordHeader { kind, slot: None, database: 0, sequence, time_ms: clock::unix_ms(), parts_after: 0 }
-}
-
-/// Returns the message for an append that failed because it found no space.
-pub fn describe_append_error(error: &io::Error) -> String {
-    let cause = match error {
-        _ if is_disk_full(error) => "the disk is full",
-        _ if open_files::is_exhausted(error) => "too many files are open",
-        _ => "the disk returned an error",
-    };
-    format!("a change is in memory but not in the log, because {cause}: {error}")
 }

@@ -40,6 +40,7 @@ pub mod slot_index;
 pub mod slot_log_batch;
 pub mod slot_log_reader;
 pub mod slot_tailer;
+pub mod space;
 pub mod storage;
 mod store_faults;
 pub mod tablespace;

@@ -17,6 +17,7 @@ use super::journal_recovery::{ExpectedJournal, RecoveredJournal, RecoveryMode, r
 use super::record;
 use super::simulated_disk::{DiskOperation, SimulatedDisk};
 use super::slot_index::PieceLimits;
+use super::space::Purpose;
 use super::tablespace::Tablespace;
 use super::test_commands::{self, TestCommands, TestKeys};
 use super::transaction::SlotChange;
@@ -152,7 +153,7 @@ fn run_server(disk: &SimulatedDisk, rng: &mut Rng, model: &mut Model, context: &
             let sequence = history.states.len() as u64 + 1;
             let change = SlotChange { slot, database: 0, sequence, time_ms: sequence, arguments: &arguments };
             let lane = rng.below(LANES as u64) as usize;
-            if journal.reserve(lane, 4096).is_err() || journal.append(lane, &change).is_err() {
+            if journal.reserve(lane, 4096, Purpose::Write).is_err() || journal.append(lane, &change).is_err() {
                 return disk.after_kill();
             }
             let encoded =

@@ -2,11 +2,11 @@
 //!
 //! It fills the segment of each lane with zeros, up to `preallocate_bytes` after the last record. It also prepares the
 //! next segment of each lane: a file with a durable name, whose first part is preallocated. A lane wakes the thread
-//! when little space is left. If the disk is full or too many files are open, the thread tries again within a second,
+//! when little space is left. If the disk is full or has an error, the thread tries again within a second,
 //! and then every 100 milliseconds. When it succeeds, the journal accepts changes again.
 //!
 //! The thread has more tasks:
-//! - It updates how much free space the disk has.
+//! - It updates the account of the disk space.
 //! - It turns released segments that nobody reads any more into spare files.
 //! - It removes written pages from the memory of the process, so that a long journal does not count as its memory.
 //! - It lets the system read ahead in written pages. The writer loads its pages one by one.
@@ -21,6 +21,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::journal_core::JournalCore;
 use super::journal_health::{JournalHealth, is_disk_full};
+use super::space::Purpose;
 use cairn_base::clock;
 
 /// Time after which the thread runs again. If the journal has not grown meanwhile, the thread then sleeps until it is woken.
@@ -134,9 +135,7 @@ pub fn run(core: &JournalCore) {
             }
         }
         // The free space is updated each time, because a fast writer can fill a small disk within a second.
-        if let Ok(bytes) = core.storage.free_bytes() {
-            core.set_free_bytes(bytes.saturating_sub(core.checkpoint_space_bytes() as u64));
-        }
+        core.update_account();
         let has_readers = core.collect_spare_files();
         let mut filled = preallocate_all(core);
         // If the disk is full, deletes the spare files, because the lanes need the space now.
@@ -145,11 +144,13 @@ pub fn run(core: &JournalCore) {
         }
         let has_failed = match filled {
             Ok(()) => {
-                core.health.clear_full();
+                core.health.resume();
                 false
             }
             Err(error) => {
                 core.handle_error("preallocating the journal", &error);
+                // The disk may stay full for long. The reserve file is then needed most, but it is optional.
+                let _ = core.create_reserve_file(Purpose::Removal);
                 true
             }
         };
@@ -172,7 +173,7 @@ fn preallocate_all(core: &JournalCore) -> io::Result<()> {
     let ahead_bytes = core.options.preallocate_bytes;
     for lane in &core.lanes {
         let (segment, unfilled, is_next_missing) = lane.0.lock().take_preallocation_work(ahead_bytes);
-        let current = core.preallocate(segment.segment_file(), segment.end() + ahead_bytes);
+        let current = core.preallocate(segment.segment_file(), segment.end() + ahead_bytes, Purpose::Write);
         segment.release_pages();
         // Dropped now, because the file of a released segment can only be used again when no thread holds the segment.
         drop(segment);
@@ -185,7 +186,7 @@ fn preallocate_all(core: &JournalCore) -> io::Result<()> {
             current?;
             continue;
         };
-        let filled = core.preallocate(&space, ahead_bytes);
+        let filled = core.preallocate(&space, ahead_bytes, Purpose::Write);
         let mut lane = lane.0.lock();
         match lane.next_file {
             None => {
@@ -200,5 +201,7 @@ fn preallocate_all(core: &JournalCore) -> io::Result<()> {
         }
         current.and(filled)?;
     }
-    core.create_reserve_file()
+    core.create_reserve_file(Purpose::Write)?;
+    // The lanes may have their space from a time when the disk had more.
+    if core.health.is_running() { Ok(()) } else { core.space.claim(Purpose::Write, 0).map(drop) }
 }

@@ -228,6 +228,11 @@ impl SegmentFile {
         self.preallocated_bytes.load(Ordering::Acquire)
     }
 
+    /// Returns how many of the first `bytes` have no space in the file system yet.
+    pub fn unbacked_bytes(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.file.as_ref().and_then(|file| file.disk_bytes().ok()).unwrap_or(bytes))
+    }
+
     /// Removes the pages of the mapping from the memory of the process. Their content stays.
     pub fn release_pages(&self) {
         self.mapping.release_pages(0..self.capacity());
@@ -256,12 +261,11 @@ impl SegmentFile {
 
     /// Frees preallocated space, but keeps at least `kept_bytes`. The file has no writer, because the caller owns it.
     pub fn shrink(&mut self, kept_bytes: usize) {
-        self.truncate(kept_bytes);
+        self.truncate(kept_bytes.next_multiple_of(PREALLOCATE_STEP_BYTES));
     }
 
-    /// Truncates the file to at least `kept_bytes`. No writer may use the space after the new end.
-    fn truncate(&self, kept_bytes: usize) {
-        let len = kept_bytes.next_multiple_of(PREALLOCATE_STEP_BYTES);
+    /// Truncates the file if it is longer than `len`. No writer may use the space after the new end.
+    fn truncate(&self, len: usize) {
         let _preallocation = self.preallocation_lock.lock();
         let Some(file) = self.file.as_ref().filter(|_| len < self.preallocated_bytes()) else { return };
         self.preallocated_bytes.store(len, Ordering::Release);
@@ -389,6 +393,33 @@ impl Segment {
 
     pub(super) fn set_synced_end(&self, offset: usize) {
         self.synced_end.fetch_max(offset, Ordering::AcqRel);
+    }
+
+    /// Writes the bytes after the last sync to the file again, because a full disk has refused them. The writer must
+    /// not append meanwhile. Returns false if the system has dropped some of these bytes from its cache.
+    pub(super) fn write_again(&self) -> io::Result<bool> {
+        let (start, end) = (self.synced_end(), self.end());
+        // A recovered file can be shorter than a header.
+        let has_bytes = start < end && end <= self.segment_file.preallocated_bytes();
+        let Some(file) = self.storage_file().filter(|_| has_bytes) else { return Ok(true) };
+        for at in (start..end).step_by(PREALLOCATE_STEP_BYTES) {
+            // The source of a write must not be the page that it changes.
+            let copy = self.bytes(at..end.min(at + PREALLOCATE_STEP_BYTES)).to_vec();
+            file.write_at(&copy, at as u64)?;
+        }
+        // SAFETY: the file now has the same bytes as the mapping, which is its own.
+        unsafe { file.map_again(&self.segment_file.mapping)? };
+        self.segment_file.mapping.populate(start..end)?;
+        let mut at = start.max(SEGMENT_HEADER_BYTES);
+        while at < end {
+            let skipped = self.skipped_ranges.iter().find(|skipped| skipped.start == at);
+            at = match (skipped, record::read(self.bytes(at..end), self.number())) {
+                (Some(skipped), _) => skipped.end,
+                (None, record::RecordReadResult::Valid(_, bytes)) => at + bytes,
+                (None, _) => return Ok(false),
+            };
+        }
+        Ok(start > 0 || matches!(SegmentHeader::read(self.bytes(0..end)), HeaderReadResult::Valid(_)))
     }
 
     pub(super) fn generation(&self) -> u64 {
@@ -678,9 +709,9 @@ impl SegmentWriter {
         self.preallocated_end = self.segment.segment_file.preallocated_bytes();
     }
 
-    /// Frees the preallocated space after the records, but keeps at least `kept_bytes`.
-    pub fn shrink(&mut self, kept_bytes: usize) {
-        self.segment.segment_file.truncate(self.end + kept_bytes);
+    /// Frees the preallocated space after the records, in whole units. Keeps at least `kept_bytes`.
+    pub fn shrink(&mut self, kept_bytes: usize, unit_bytes: usize) {
+        self.segment.segment_file.truncate((self.end + kept_bytes).next_multiple_of(unit_bytes));
         self.refresh_preallocated();
     }
 

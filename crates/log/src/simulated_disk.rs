@@ -12,6 +12,9 @@
 //! Each file has the old or the new length, at random. The directory keeps only the first changes since its last sync.
 //! The number of these changes is random.
 //!
+//! A disk that *copies on write* acts like ZFS. `allocate` reserves nothing, and a write needs free space also for pages
+//! that the file has. A store into a mapping gets its space in the next sync, which fails if the disk is full.
+//!
 //! The cache is the memory of the mappings. It has the maximum length from the start and never moves.
 
 #![allow(unsafe_code)]
@@ -81,6 +84,7 @@ struct DiskState {
     planned_failures: Vec<PlannedFailure>,
     capacity_bytes: u64,
     used_pages: u64,
+    copies_on_write: bool,
     sync_delay: Duration,
     sync_count: u64,
     rng: Rng,
@@ -209,6 +213,7 @@ impl SimulatedDisk {
             planned_failures: Vec::new(),
             capacity_bytes: u64::MAX,
             used_pages: 0,
+            copies_on_write: false,
             sync_delay: Duration::ZERO,
             sync_count: 0,
             rng: Rng::from_seed(seed),
@@ -243,6 +248,10 @@ impl SimulatedDisk {
 
     pub fn set_capacity(&self, bytes: u64) {
         self.0.state.lock().capacity_bytes = bytes;
+    }
+
+    pub fn copy_on_write(&self) {
+        self.0.state.lock().copies_on_write = true;
     }
 
     /// Makes every sync take this long.
@@ -300,7 +309,7 @@ impl SimulatedDisk {
             Inode::new(&bytes[..len], inode.cache.len(), content.pages.clone())
         };
         let names = names.iter().map(|(name, inode)| (name.clone(), after(inode, &mut rng))).collect();
-        self.with_files(names, rng)
+        self.with_files(names, rng, state.copies_on_write)
     }
 
     /// Returns the disk as it would be if the process ended now. No written data is lost, but unsynced data does not
@@ -339,18 +348,19 @@ impl SimulatedDisk {
                 DirectoryChange::Remove(name) => DirectoryChange::Remove(name.clone()),
             })
             .collect();
-        let disk = self.with_files(names, state.rng.clone());
+        let disk = self.with_files(names, state.rng.clone(), state.copies_on_write);
         let mut other = disk.0.state.lock();
         (other.durable_names, other.changes) = (durable_names, changes);
         drop(other);
         disk
     }
 
-    fn with_files(&self, names: BTreeMap<String, Arc<Inode>>, mut rng: Rng) -> SimulatedDisk {
+    fn with_files(&self, names: BTreeMap<String, Arc<Inode>>, mut rng: Rng, copies_on_write: bool) -> SimulatedDisk {
         let disk = SimulatedDisk::new(rng.next_u64(), self.0.file_bytes_max);
         let mut state = disk.0.state.lock();
         state.used_pages = names.values().map(|inode| inode.content.lock().pages.len() as u64).sum();
         state.durable_names = names.clone();
+        state.copies_on_write = copies_on_write;
         state.names = names;
         drop(state);
         disk
@@ -391,6 +401,16 @@ impl DiskState {
             fault.count -= 1;
             return Err(io::Error::from_raw_os_error(fault.error_number));
         }
+        Ok(())
+    }
+
+    /// Gives disk space to a page that is written.
+    fn write_page(&mut self, content: &mut FileContent, page: usize) -> io::Result<()> {
+        let needs_space = self.copies_on_write || !content.pages.contains(&page);
+        if needs_space && (self.used_pages + 1) * PAGE_BYTES as u64 > self.capacity_bytes {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
+        self.used_pages += u64::from(content.pages.insert(page));
         Ok(())
     }
 
@@ -515,14 +535,7 @@ impl StorageFile for SimulatedFile {
         state.check_failure(DiskOperation::Write)?;
         let mut content = self.inode.content.lock();
         for page in range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES) {
-            if content.pages.contains(&page) {
-                continue;
-            }
-            if (state.used_pages + 1) * PAGE_BYTES as u64 > state.capacity_bytes {
-                return Err(io::Error::from_raw_os_error(libc::ENOSPC));
-            }
-            state.used_pages += 1;
-            content.pages.insert(page);
+            state.write_page(&mut content, page)?;
         }
         let len = content.len.max(range.end);
         content.set_len(len);
@@ -536,8 +549,19 @@ impl StorageFile for SimulatedFile {
         Ok(())
     }
 
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        if !self.disk.0.state.lock().copies_on_write {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.punch_hole(range.clone())?;
+        self.set_len(self.len()?.max(range.end))
+    }
+
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {
         let mut state = self.disk.0.state.lock();
+        if state.copies_on_write {
+            return Ok(());
+        }
         let outcome = state.check_failure(DiskOperation::Sync);
         let mut content = self.inode.content.lock();
         self.inode.for_each_dirty_sector(&mut content, |content, sector, bytes| {
@@ -553,7 +577,7 @@ impl StorageFile for SimulatedFile {
 
     fn sync(&self) -> io::Result<()> {
         self.disk.notify_observer(&self.name);
-        let (outcome, delay, mut rng) = {
+        let (mut outcome, delay, mut rng) = {
             let mut state = self.disk.0.state.lock();
             state.sync_count += 1;
             let seed = state.rng.next_u64();
@@ -562,11 +586,13 @@ impl StorageFile for SimulatedFile {
         std::thread::sleep(delay);
         // Wait while `after_crash` copies the disk under this lock. Otherwise this sync could report success for data
         // that is missing in the copy.
-        let _state = self.disk.0.state.lock();
+        let mut state = self.disk.0.state.lock();
         let mut content = self.inode.content.lock();
-        let failed = outcome.is_err();
         self.inode.for_each_dirty_sector(&mut content, |content, sector, bytes| {
-            if !failed || rng.below(2) == 0 {
+            if state.copies_on_write && outcome.is_ok() && sector.start < content.len {
+                outcome = state.write_page(content, sector.start / PAGE_BYTES);
+            }
+            if outcome.is_ok() || rng.below(2) == 0 {
                 content.durable[sector.clone()].copy_from_slice(bytes);
             }
             content.assumed_durable[sector].copy_from_slice(bytes);

@@ -27,6 +27,7 @@ use super::extents::{self, Extent, UNIT_BYTES};
 use super::manifest::{self, JournalBounds, SlotLog};
 use super::pending_file::ReplaceError;
 use super::slot_log_reader::{LogChecksum, SlotFault, raw_records};
+use super::space::{Purpose, SpaceAccount};
 use super::tablespace::{
     self, Tablespace, TablespaceFileState, TablespaceFiles, TablespaceVersion, TablespaceWriter, tablespace_file_name,
 };
@@ -90,6 +91,8 @@ pub struct SlotLogBatch<'t> {
     unsynced: BTreeMap<u32, Range<u64>>,
     /// Bytes added since the last `publish`. Each change is rounded up to a multiple of `UNIT_BYTES`.
     added_bytes: u64,
+    /// The account of the disk, if little space is left.
+    pub(crate) scarce_space: Option<Arc<SpaceAccount>>,
 }
 
 impl Tablespace {
@@ -108,6 +111,7 @@ impl Tablespace {
             writes: Vec::new(),
             unsynced: BTreeMap::new(),
             added_bytes: 0,
+            scarce_space: None,
         }
     }
 
@@ -158,20 +162,19 @@ impl SlotLogBatch<'_> {
         self.added_bytes
     }
 
-    /// Returns true if the disk has space for the buffer. If necessary, first returns unused space to the file system.
-    pub fn has_space_for_buffer(&mut self) -> io::Result<bool> {
-        self.has_space_for(0)
-    }
-
-    /// Returns true if the disk has space for the buffer and for `more_bytes`.
-    fn has_space_for(&mut self, more_bytes: u64) -> io::Result<bool> {
-        let needed_bytes = self.buffer.len() as u64 + more_bytes;
-        let storage = &self.tablespace.storage;
-        if storage.free_bytes()? >= needed_bytes {
+    /// Returns true if the disk has space for the buffer and for `more_bytes`. If necessary, first returns unused space
+    /// to the file system.
+    pub(crate) fn has_space_for(&mut self, more_bytes: u64, purpose: Purpose) -> io::Result<bool> {
+        let bytes = self.buffer.len() as u64 + more_bytes;
+        let has_space = || match &self.scarce_space {
+            Some(account) => Ok(account.claim(purpose, bytes).is_ok()),
+            None => self.tablespace.storage.free_bytes().map(|free_bytes| free_bytes >= bytes),
+        };
+        if has_space()? {
             return Ok(true);
         }
         self.writer.punch_holes(0, &mut || ());
-        Ok(storage.free_bytes()? >= needed_bytes)
+        has_space()
     }
 
     /// Appends records to the log of a slot. Each slot can be changed once before the next `publish`.

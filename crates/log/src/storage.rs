@@ -79,7 +79,7 @@ pub trait StorageFile: Send + Sync {
         Ok(bytes)
     }
     /// Writes all of `bytes` at offset `at`, and extends the file if necessary. Afterwards the range has disk space:
-    /// stores into a mapping of this range cannot fail because of a full disk.
+    /// stores into a mapping of this range need no more space, unless the file system copies on write.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     /// Like `write_at` with zeros, but leaves nothing for a sync to write. Later stores make only their own pages dirty.
     /// Fails with `Unsupported` if the file system cannot do this.
@@ -113,6 +113,14 @@ pub trait StorageFile: Send + Sync {
     /// Returns the file of the operating system, for locks and permissions. A simulated file has none.
     fn os_file(&self) -> Option<&File> {
         None
+    }
+    /// Connects all pages of `mapping` with the file again, after failed stores have replaced some by copies.
+    ///
+    /// # Safety
+    /// The mapping must belong to this file, and the file must have the same bytes as the copies.
+    #[allow(unsafe_code)]
+    unsafe fn map_again(&self, _mapping: &Mapping) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -7,12 +7,12 @@
 //!
 //! The signal handler replaces the page with a copy in anonymous memory. The thread can continue, and readers of the
 //! mapping still see all stores. But stores into the copy never reach the file. So the journal checks a
-//! [`StoreFaultDetector`] after each store, and fails if a page was replaced.
+//! [`StoreFaultDetector`] after each store. If a page was replaced, it accepts no changes until it has written the
+//! page to the file.
 
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
-use std::io;
 use std::ptr;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -27,25 +27,28 @@ static REPLACED_PAGES: AtomicU64 = AtomicU64::new(0);
 
 /// Detects failed stores into mapped files. It ignores failures from before the detector was created.
 pub struct StoreFaultDetector {
-    replaced_before: u64,
+    replaced_before: AtomicU64,
 }
 
 impl Default for StoreFaultDetector {
     fn default() -> StoreFaultDetector {
-        StoreFaultDetector { replaced_before: REPLACED_PAGES.load(Ordering::Relaxed) }
+        StoreFaultDetector { replaced_before: REPLACED_PAGES.load(Ordering::Relaxed).into() }
     }
 }
 
 impl StoreFaultDetector {
-    /// Fails if the SIGBUS handler has replaced a mapped page with a copy in memory. Writes of this thread may then be
-    /// missing in the file.
+    /// Returns true if the SIGBUS handler has replaced a mapped page with a copy in memory. Writes of this thread may
+    /// then be missing in the file.
     #[inline]
-    pub fn check(&self) -> io::Result<()> {
+    pub fn has_faults(&self) -> bool {
         // Relaxed is enough: the handler runs on the thread that stores.
-        if REPLACED_PAGES.load(Ordering::Relaxed) == self.replaced_before {
-            return Ok(());
-        }
-        Err(io::Error::other("a page of the journal cannot be written. The disk is full, or it has an error"))
+        REPLACED_PAGES.load(Ordering::Relaxed) != self.replaced_before.load(Ordering::Relaxed)
+    }
+
+    /// Calls `repair`. If it succeeds, forgets the faults from before the call.
+    pub fn repair<E>(&self, repair: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let replaced = REPLACED_PAGES.load(Ordering::Acquire);
+        repair().map(|()| self.replaced_before.store(replaced, Ordering::Relaxed))
     }
 }
 
@@ -73,7 +76,7 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::
         let (address, page_bytes) = ((*info).si_addr(), PAGE_BYTES.load(Ordering::Acquire));
         let page = address.wrapping_byte_sub(address as usize % page_bytes);
         if (*info).si_code == libc::BUS_ADRERR && replace_page(page, page_bytes) {
-            REPLACED_PAGES.fetch_add(1, Ordering::Relaxed);
+            REPLACED_PAGES.fetch_add(1, Ordering::Release);
         } else {
             // The signal has another cause than a failed store. The instruction runs again after the handler, and the
             // same signal then ends the process.

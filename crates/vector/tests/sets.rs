@@ -113,13 +113,11 @@ fn a_replay_and_a_rebuild_give_the_same_graph() {
         for step in 0..900 {
             let (number, mut changes) = (random.below(name_count), Changes::new());
             let name = format!("e{number}").into_bytes();
-            let bytes_max = Changes::bytes_max(&set, &name) + 16;
             match random.below(if step > 600 { 5 } else { 10 }) {
                 0..3 => set.remove(&name, &mut changes),
                 3 => set.set_attributes(&name, random.pick(&[b"", b"{}"]), &mut changes),
                 _ => add(&mut set, number, random.vector(5), &mut changes),
             };
-            assert!(changes.bytes().len() <= bytes_max);
             ParsedChanges::parse(changes.bytes()).unwrap().apply(&mut replayed);
             frozen = frozen.or((step == 450).then(|| (Content::clone(&set), described(&set), set.view())));
         }

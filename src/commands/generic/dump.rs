@@ -154,7 +154,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             // that rebuild the value.
             let mut rebuild_effect = None;
             if !buffer.was_portable() {
-                rebuild_effect = Some(prepare_rebuild_effect(cx, args, entry.view(), cx.keyspace.db, key)?);
+                rebuild_effect = Some(prepare_rebuild_effect(cx, entry.view(), cx.keyspace.db, key));
             }
             if let Some(feature) = Feature::of_entry(entry.view()) {
                 cx.engine().begin_newer_write(feature, cx.session)?;

@@ -24,6 +24,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects;
 use crate::execution::registry::{self, CommandId};
 use crate::execution::{Executor, statistics};
+use crate::log::space::Purpose;
 use crate::rdb::convert::to_rdb_value;
 use crate::rdb::payload;
 use crate::resp::{ReplyError, ReplyWriter};
@@ -204,10 +205,8 @@ pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result
 /// Deletes a key that the target server has accepted, if it still exists. The caller must hold the lock of the slot.
 fn delete_migrated_key(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let db = cx.keyspace.db;
-    cx.keyspace
-        .pending_effects
-        .reserve_log_space(del_effect_bytes(key))
-        .map_err(|error| effects::log_stopped_error(cx, error))?;
+    let reserved = cx.keyspace.pending_effects.try_reserve(del_effect_bytes(key), Purpose::Removal);
+    reserved.map_err(|error| effects::log_stopped_error(cx, error))?;
     let changes_before = cx.keyspace.changes;
     delete_key(cx, key);
     let changes = cx.keyspace.changes - changes_before;

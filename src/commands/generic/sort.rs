@@ -339,7 +339,7 @@ fn store_list(cx: &mut Cx<'_>, args: &[&[u8]], target: &[u8], texts: Vec<Option<
     texts.iter().for_each(|text| list.push(Side::Tail, &[text.as_deref().unwrap_or_default()]));
     let propagates_result = reads_other_keys(args) || must_propagate_result(cx, target, &args[1..2]);
     let result_effect = match propagates_result {
-        true => prepare_rebuild_effect(cx, args, entry.view(), db, target)?,
+        true => prepare_rebuild_effect(cx, entry.view(), db, target),
         false => Vec::new(),
     };
     lazyfree::free_entry(cx.keyspace.put(entry));

@@ -13,8 +13,6 @@ use crate::commands::arguments::{ArgumentReader, is_word};
 use crate::engine::messages::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_seconds};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects;
-use crate::log::record;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::encoding_limits::EncodingLimits;
@@ -74,23 +72,19 @@ impl<'a> ListMove<'a> {
     }
 
     /// Moves `element` and replies with it. The source must exist.
-    fn run(&self, cx: &mut Cx<'_>, args: &[&[u8]], element: &[u8]) -> CommandResult {
-        self.move_elements(cx, args, &[element])?;
+    fn run(&self, cx: &mut Cx<'_>, element: &[u8]) -> CommandResult {
+        self.move_elements(cx, &[element])?;
         cx.reply.bulk(element);
         Ok(())
     }
 
     /// Pops as many elements as `pushed` has, and pushes these one after the other. The source must have enough.
-    fn move_elements(&self, cx: &mut Cx<'_>, args: &[&[u8]], pushed: &[&[u8]]) -> CommandResult {
+    fn move_elements(&self, cx: &mut Cx<'_>, pushed: &[&[u8]]) -> CommandResult {
         let limits = EncodingLimits::from_config(cx.config());
         let (count, count_text) = (pushed.len(), DecimalText::new(pushed.len() as i64));
         let pop = &[pop_command(self.from), self.source, count_text.as_bytes()][..if count == 1 { 2 } else { 3 }];
         let mut push = SmallVec::<[&[u8]; 3]>::from_slice(&[push_command(self.to), self.destination]);
         push.extend_from_slice(pushed);
-        if cx.keyspace.pending_effects.are_needed() {
-            let bytes = [pop, &push].map(|effect| record::record_bytes(record::effect_bytes(effect)));
-            effects::reserve_log_space(cx, args, bytes.iter().sum())?;
-        }
         let other_end = if self.to == Side::Head { Side::Tail } else { Side::Head };
         let pop_other_end = [pop_command(other_end), self.source, count_text.as_bytes()];
         let mut effects = [pop, &push];
@@ -129,9 +123,9 @@ impl<'a> ListMove<'a> {
         Ok(())
     }
 
-    fn run_or_null(&self, cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    fn run_or_null(&self, cx: &mut Cx<'_>) -> CommandResult {
         match self.source_element(cx)? {
-            Some(element) => self.run(cx, args, &element),
+            Some(element) => self.run(cx, &element),
             None => {
                 cx.reply.null();
                 Ok(())
@@ -142,7 +136,7 @@ impl<'a> ListMove<'a> {
     fn run_or_block(&self, cx: &mut Cx<'_>, args: &[&[u8]], timeout: &[u8]) -> CommandResult {
         let deadline_ms = deadline_from_seconds(clock::steady_ms(), timeout)?;
         match self.source_element(cx)? {
-            Some(element) => self.run(cx, args, &element),
+            Some(element) => self.run(cx, &element),
             None if cx.denies_blocking() => {
                 cx.reply.null();
                 Ok(())
@@ -164,12 +158,12 @@ fn block_on_lists(cx: &mut Cx<'_>, args: &[&[u8]], keys: &[&[u8]], deadline_ms: 
 
 /// LMOVE source destination LEFT | RIGHT LEFT | RIGHT
 pub fn lmove(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    ListMove::parse(args)?.run_or_null(cx, args)
+    ListMove::parse(args)?.run_or_null(cx)
 }
 
 /// RPOPLPUSH source destination
 pub fn rpoplpush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    ListMove::tail_to_head(args).run_or_null(cx, args)
+    ListMove::tail_to_head(args).run_or_null(cx)
 }
 
 /// BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout
@@ -227,7 +221,7 @@ pub fn lmovem(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if if options.keeps_order { list_move.to == Side::Head } else { list_move.from == Side::Tail } {
         pushed.reverse();
     }
-    list_move.move_elements(cx, args, &pushed)?;
+    list_move.move_elements(cx, &pushed)?;
     // The reply has the order of the destination.
     if list_move.to == Side::Head {
         pushed.reverse();

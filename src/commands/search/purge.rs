@@ -12,11 +12,10 @@ use crate::acl::selector::WRITE;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::config::special_values::KeyspaceEvents;
-use crate::engine::propagation::effect::{Effect, del_effect_bytes};
+use crate::engine::propagation::effect::Effect;
 use crate::engine::search::SlotAccess;
 use crate::execution::Cx;
 use crate::execution::acl_check::AllowedKeys;
-use crate::execution::effects::reserve_log_space;
 use crate::resp::ReplyError;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::indexer::INDEXED_DB;
@@ -84,19 +83,13 @@ pub(super) fn remove_first_keys(cx: &mut Cx<'_>, args: &[&[u8]], name: &[u8]) ->
     if keys.len() < count || !live.is_complete() {
         return Ok(false);
     }
-    reserve_for_removal(cx, args, &keys)?;
+    cx.keyspace.effect = Effect::Commands(Vec::new());
     remove_keys(cx, &keys);
     cx.continue_later(&live);
     Ok(true)
 }
 
-fn reserve_for_removal(cx: &mut Cx<'_>, args: &[&[u8]], keys: &[Vec<u8>]) -> Result<(), ReplyError> {
-    reserve_log_space(cx, args, keys.iter().map(|key| del_effect_bytes(key)).sum())?;
-    cx.keyspace.effect = Effect::Commands(Vec::new());
-    Ok(())
-}
-
-/// Returns the keys of the documents up to an id, and reserves the log space for [`remove_keys`]. Fails if the user may
+/// Returns the keys of the documents up to an id, for [`remove_keys`]. Fails if the user may
 /// not remove one of them. Changes no key, so the caller can still fail.
 pub(super) fn prepare_removal(
     cx: &mut Cx<'_>,
@@ -118,7 +111,7 @@ pub(super) fn prepare_removal(
     if allowed.is_some_and(|allowed| !keys.iter().all(|key| allowed.contains(key, WRITE))) {
         return Err(NO_PERMISSION_FOR_KEY);
     }
-    reserve_for_removal(cx, args, &keys)?;
+    cx.keyspace.effect = Effect::Commands(Vec::new());
     Ok(keys)
 }
 

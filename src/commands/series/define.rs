@@ -13,15 +13,12 @@ use crate::commands::redis_copies::note_key_like_option;
 use crate::config::Config;
 use crate::config::choices::Choice;
 use crate::config::special_values::KeyspaceEvents;
-use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::effects::add_replica_command;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::{ValueType, series};
 use crate::types::features::Feature;
-use crate::types::series::LOG_BYTES;
 
-/// Each rule needs log space for four effects: its destination, its two links, and a reserve for the added labels.
-const EFFECTS_PER_RULE: usize = 4;
 const NEEDS_HASH_TAG: ReplyError = ReplyError::new(
     "CROSSSLOT With ts-compaction-policy, a new time series needs a hash tag, such as {sensor:1}, or TS.CREATE",
 );
@@ -79,8 +76,6 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: WriteW
             return Err(NEEDS_HASH_TAG);
         }
     }
-    let request_bytes: usize = args.iter().map(|argument| argument.len()).sum();
-    reserve_log_space(cx, args, rules.len() * EFFECTS_PER_RULE * (LOG_BYTES + request_bytes))?;
     create_with(cx, key, settings.clone())?;
     let encoding = cx.write_defaults(|config| config.ts_encoding.name());
     let encoding = Encoding::from_name(encoding.as_bytes()).expect("both have the same names");

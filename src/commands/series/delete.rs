@@ -8,16 +8,15 @@ use super::operation::Operation;
 use super::options::parse_span;
 use super::{find, peek};
 use crate::config::special_values::KeyspaceEvents;
-use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::effects::add_replica_command;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 /// TS.DEL key from to
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, (from, to)) = (args[1], parse_span(args[2], args[3])?);
-    let log_bytes = links::removal_log_bytes(find(cx, key)?, key);
+    find(cx, key)?;
     let valid = Links::lock_valid(cx, key)?;
-    reserve_log_space(cx, args, log_bytes)?;
     let series = find(cx, key)?;
     let expired: Vec<_> = series.rules().iter().filter(|rule| series.has_expired_bucket(rule, from)).collect();
     if expired.iter().any(|rule| valid.destinations.iter().any(|destination| &destination[..] == rule.destination())) {

@@ -18,21 +18,18 @@ use crate::base::number::DecimalText;
 use crate::commands::redis_copies::{note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::Engine;
-use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::effects::add_replica_command;
 use crate::execution::linked_slots::LINKED_WRITE_MARKER;
 use crate::execution::spec::WRITE;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::series::series_mut;
 use crate::store::{Entry, ValueType};
-use crate::types::series::{LOG_BYTES, rule_log_bytes};
 
 pub const SPLIT_RULE: ReplyError =
     ReplyError::new("TRYAGAIN The keys of a rule are on two nodes while their slot moves");
 const SPLIT_RULE_IN_TRANSACTION: ReplyError =
     ReplyError::new("ERR The keys of a rule are on two nodes while their slot moves");
-/// For each rule, TS.DEL can compute the two outer buckets again, remove three spans, and remove the rule.
-const DELETE_OPERATIONS_MAX: usize = 6;
 
 /// The keys that a series names.
 #[derive(Default)]
@@ -97,11 +94,6 @@ impl Links {
             series_mut(entry).set_source(self.source.as_deref());
             series_mut(entry).retain_rules(self.destination_test());
         }
-    }
-
-    /// Returns the log space for [`Links::follow_rename`].
-    pub fn rename_log_bytes(&self, from: &[u8], to: &[u8]) -> usize {
-        self.source.iter().chain(&self.destinations).map(|key| LOG_BYTES + key.len() + from.len() + to.len()).sum()
     }
 
     /// Gives the linked keys the new name of a series.
@@ -212,11 +204,6 @@ pub(super) fn remove_broken(cx: &mut Cx<'_>, key: &[u8], valid: &Links) -> Comma
     broken.try_for_each(|destination| Operation::RemoveRule(destination).run(cx, key).map(drop))
 }
 
-/// Returns the log space for [`remove_broken`], and for the changes of a delete.
-pub(super) fn removal_log_bytes(series: &Series, key: &[u8]) -> usize {
-    DELETE_OPERATIONS_MAX * rule_log_bytes(series) + (1 + series.rules().len()) * (LOG_BYTES + key.len())
-}
-
 /// Adds a rule between two series. The caller has removed their broken links.
 pub(super) fn link(
     cx: &mut Cx<'_>,
@@ -239,7 +226,7 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if source == destination {
         return Err(ReplyError::new("ERR TSDB: the source key and destination key should be different"));
     }
-    let mut log_bytes = removal_log_bytes(find(cx, source)?, source);
+    find(cx, source)?;
     let mut of_source = Links::lock_valid(cx, source)?;
     // Redis drops a link earlier than Cairn, for example at a read. So a command from a primary or
     // from a file replaces the links that are in its way.
@@ -247,14 +234,13 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if of_source.source.take().is_some() && !replaces {
         return Err(ReplyError::new("ERR TSDB: the source key already has a source rule"));
     }
-    log_bytes += removal_log_bytes(find(cx, destination)?, destination);
+    find(cx, destination)?;
     let of_destination = Links::lock_valid(cx, destination)?;
     if !of_destination.destinations.is_empty() && !replaces {
         return Err(ReplyError::new("ERR TSDB: the destination key already has a dst rule"));
     } else if of_destination.source.is_some() && !replaces {
         return Err(cairn_series::Error::RuleExists.into());
     }
-    reserve_log_space(cx, args, log_bytes + source.len() + destination.len())?;
     remove_broken(cx, source, &of_source.without(destination))?;
     remove_broken(cx, destination, &Links::default())?;
     link(cx, (source, destination), aggregator, buckets)?;

@@ -1,6 +1,6 @@
 //! Adds samples.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use cairn_series::{Added, DuplicatePolicy, Sample, Series};
 
@@ -15,13 +15,12 @@ use crate::base::double::parse_double;
 use crate::base::number::{DecimalText, parse_i64};
 use crate::commands::redis_copies::note_key_like_option;
 use crate::config::special_values::KeyspaceEvents;
-use crate::execution::effects::{add_replica_command, reserve_log_space};
+use crate::execution::effects::add_replica_command;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::series::series_mut;
 use crate::types::features::Feature;
-use crate::types::series::rule_log_bytes;
 
 const NO_SERIES: ReplyError = ReplyError::new("ERR TSDB: the key is not a TSDB key");
 
@@ -30,20 +29,16 @@ fn parse_sample(timestamp: &[u8], value: &[u8], now_ms: u64) -> Result<Sample, R
     Ok(Sample { timestamp: parse_timestamp(timestamp, now_ms)?, value })
 }
 
-/// Locks the destinations that these keys and timestamps can change, and reserves the log space for them.
-fn prepare<'k>(cx: &mut Cx<'_>, args: &[&[u8]], samples: impl Iterator<Item = (&'k [u8], u64)>) -> CommandResult {
-    // After a sample has left its bucket, each later one of this key can change the destinations.
-    let (mut locked, mut log_bytes) = (BTreeMap::new(), 0);
+/// Locks the destinations that these keys and timestamps can change.
+fn prepare<'k>(cx: &mut Cx<'_>, samples: impl Iterator<Item = (&'k [u8], u64)>) -> CommandResult {
+    let mut locked = BTreeSet::new();
     for (key, timestamp) in samples {
-        if !locked.contains_key(key)
-            && let Some(series) = peek(cx, key)?.filter(|it| it.may_change_destinations(timestamp))
-        {
-            locked.insert(key, rule_log_bytes(series));
+        if !locked.contains(key) && peek(cx, key)?.is_some_and(|series| series.may_change_destinations(timestamp)) {
+            locked.insert(key);
             Links::lock_valid(cx, key)?;
         }
-        log_bytes += locked.get(key).unwrap_or(&0);
     }
-    if log_bytes == 0 { Ok(()) } else { reserve_log_space(cx, args, log_bytes) }
+    Ok(())
 }
 
 /// Adds a sample after [`prepare`]. If IGNORE has dropped it, returns the timestamp for the reply.
@@ -138,7 +133,7 @@ fn add_with_links(
     let key = args[1];
     let policy = if let Some(series) = peek(cx, key)? {
         let policy = policy_of(series, options)?.unwrap_or_else(|| cx.write_defaults(default_policy));
-        prepare(cx, args, [(key, sample.timestamp)].into_iter())?;
+        prepare(cx, [(key, sample.timestamp)].into_iter())?;
         policy
     } else {
         create_for_sample(cx, args, options)?;
@@ -161,7 +156,7 @@ fn replicate_sample(cx: &mut Cx<'_>, key: &[u8], timestamp: u64, value: &[u8], p
 pub fn madd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (triples, []) = args[1..].as_chunks::<3>() else { return Err(wrong_arity(args)) };
     let now_ms = cx.keyspace.wall_ms;
-    prepare(cx, args, triples.iter().filter_map(|[key, time, _]| Some((*key, parse_timestamp(time, now_ms).ok()?))))?;
+    prepare(cx, triples.iter().filter_map(|[key, time, _]| Some((*key, parse_timestamp(time, now_ms).ok()?))))?;
     cx.reply.array(triples.len());
     let (now, mut command) = (DecimalText::new(now_ms as i64), vec![args[0]]);
     for &[key, timestamp, value] in triples {
@@ -256,7 +251,7 @@ fn increment(cx: &mut Cx<'_>, args: &[&[u8]], sign: f64, event: &'static str) ->
     let amount = parse_double(args[2]).ok_or(ReplyError::new("ERR TSDB: invalid increase/decrease value"))?;
     let timestamp = timestamp_of_increment(cx, key, options)?;
     if exists {
-        prepare(cx, args, [(key, timestamp)].into_iter())?;
+        prepare(cx, [(key, timestamp)].into_iter())?;
     } else {
         create_for_sample(cx, args, options)?;
     }

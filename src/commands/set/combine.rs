@@ -136,7 +136,7 @@ fn store_result(cx: &mut Cx<'_>, args: &[&[u8]], operation: SetOperation, event:
     } else {
         let entry = result.into_value().into_entry(target, None, access);
         let result_effect = match must_propagate_result(cx, target, keys) {
-            true => prepare_result_effect(cx, args, entry.view(), target)?,
+            true => prepare_result_effect(cx, entry.view(), target),
             false => Effect::Verbatim,
         };
         lazyfree::free_entry(cx.keyspace.put(entry));

@@ -6,8 +6,6 @@ use crate::base::random;
 use crate::commands::arguments::{parse_count, parse_signed_count};
 use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::reserve_log_space;
-use crate::log::record;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::lazyfree;
@@ -18,8 +16,6 @@ use crate::store::set::combine::random_members;
 /// Limits of one SREM effect: the number of members, and their total size in bytes. A single member may be larger.
 const EFFECT_MEMBERS_MAX: usize = 1024;
 const EFFECT_BYTES_MAX: usize = 64 << 10;
-/// Log space that is reserved for every write command, in bytes. SPOP reserves more space if its effects are larger.
-const RESERVED_BYTES: usize = 1024;
 
 /// Returns a random number for [`SetRef::sample`].
 fn random_number() -> u64 {
@@ -29,24 +25,24 @@ fn random_number() -> u64 {
 /// SPOP key [count]
 pub fn spop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     match args {
-        [_, key] => pop_one(cx, args, key),
-        [_, key, count] => pop_several(cx, args, key, parse_count(count)?),
+        [_, key] => pop_one(cx, key),
+        [_, key, count] => pop_several(cx, key, parse_count(count)?),
         _ => Err(ReplyError::Syntax),
     }
 }
 
-fn pop_one(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> CommandResult {
+fn pop_one(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let set = cx.keyspace.collection_for_change(key, ValueType::Set)?.map(SetRef::new);
     let Some(member) = set.and_then(|set| set.sample(random_number())).map(Element::to_vec) else {
         cx.reply.null();
         return Ok(());
     };
-    pop_members(cx, args, key, std::slice::from_ref(&member))?;
+    pop_members(cx, key, std::slice::from_ref(&member))?;
     cx.reply.bulk(&member);
     Ok(())
 }
 
-fn pop_several(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8], count: usize) -> CommandResult {
+fn pop_several(cx: &mut Cx<'_>, key: &[u8], count: usize) -> CommandResult {
     let set = cx.keyspace.collection_for_change(key, ValueType::Set)?.map(SetRef::new);
     match set {
         Some(set) if count >= set.len() => {
@@ -60,7 +56,7 @@ fn pop_several(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8], count: usize) -> Com
         Some(set) if count > 0 => {
             let members: Vec<Vec<u8>> =
                 random_members(set, count, random::below).into_iter().map(Element::to_vec).collect();
-            pop_members(cx, args, key, &members)?;
+            pop_members(cx, key, &members)?;
             cx.reply.set(members.len());
             members.iter().for_each(|member| cx.reply.bulk(member));
         }
@@ -70,12 +66,8 @@ fn pop_several(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8], count: usize) -> Com
 }
 
 /// Removes existing members and sets the effects of the command.
-fn pop_members(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8], members: &[Vec<u8>]) -> CommandResult {
+fn pop_members(cx: &mut Cx<'_>, key: &[u8], members: &[Vec<u8>]) -> CommandResult {
     let effects = srem_effects(key, members);
-    let bytes = effects.iter().map(|effect| record::record_bytes(record::effect_bytes(effect))).sum();
-    if bytes > RESERVED_BYTES {
-        reserve_log_space(cx, args, bytes)?;
-    }
     super::remove_members(cx, key, members)?;
     cx.keyspace.notify_edit(notify::SET, "spop", key);
     cx.keyspace.effect = crate::engine::propagation::effect::Effect::Commands(Vec::new());

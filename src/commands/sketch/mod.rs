@@ -19,8 +19,8 @@ use crate::base::number::{parse_i64, parse_u64};
 use crate::commands::arguments::{is_word, wrong_arity};
 use crate::engine::CommandKeyspace;
 use crate::engine::memory::eviction::room_bytes;
-use crate::engine::propagation::effect::{Effect, EffectCommand};
-use crate::execution::effects::{must_propagate_result, reserve_log_space};
+use crate::engine::propagation::effect::Effect;
+use crate::execution::effects::must_propagate_result;
 use crate::execution::rebuild_commands::rebuild_effect;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -131,9 +131,7 @@ fn store_merged(
     let (key, entry) = (args[1], sketch_value(sketch).into_entry(args[1], expiry_ms, cx.keyspace.new_key_lru()));
     cx.engine().begin_newer_write(Feature::Sketches, cx.session)?;
     if cx.keyspace.pending_effects.are_logged() && must_propagate_result(cx, key, sources) {
-        let commands = rebuild_effect(entry.view(), cx.keyspace.db, key);
-        reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
-        cx.keyspace.effect = Effect::LogCommands(commands);
+        cx.keyspace.effect = Effect::LogCommands(rebuild_effect(entry.view(), cx.keyspace.db, key));
     }
     cx.keyspace.put(entry).map(lazyfree::free_entry);
     cx.reply.ok();

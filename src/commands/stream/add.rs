@@ -1,12 +1,11 @@
 //! Handlers of XADD, XTRIM, XDEL and XSETID.
 
 use super::parse;
-use super::producers::{Token, first_use_bytes};
-use super::remove::{References, Removal, reserve_for_trim};
+use super::producers::Token;
+use super::remove::{References, Removal};
 use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
 use crate::engine::messages::notify;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::stream::{
@@ -111,18 +110,10 @@ impl<'a> XaddOptions<'a> {
         Err(ReplyError::Text(format!("ERR syntax error, {problem}").into()))
     }
 
-    /// Removes the trim from the options if it depends on the consumer groups, and reserves log space for it.
-    fn take_group_trim(
-        &mut self,
-        cx: &mut Cx<'_>,
-        args: &[&[u8]],
-    ) -> Result<Option<(TrimOptions, References)>, ReplyError> {
-        let Some(references) = self.references.filter(|references| *references != References::Keep) else {
-            return Ok(None);
-        };
-        let Some(trim) = self.trim.take() else { return Ok(None) };
-        reserve_for_trim(cx, args, trim, references)?;
-        Ok(Some((trim, references)))
+    /// Removes the trim from the options if it depends on the consumer groups.
+    fn take_group_trim(&mut self) -> Option<(TrimOptions, References)> {
+        let references = self.references.filter(|references| *references != References::Keep)?;
+        Some((self.trim.take()?, references))
     }
 
     /// Returns true if the effect must have other options than the call. Replicas with Redis 7 do not know KEEPREF.
@@ -236,15 +227,14 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let computed = &mut content_token;
         Token { producer, token: given.unwrap_or_else(move || computed.insert(token_of_content(pairs))) }
     });
-    if let Some(token) = token {
-        if token.reply_if_repeated(cx, key, options.id != NewId::Auto)? {
-            return Ok(());
-        }
-        reserve_log_space(cx, args, first_use_bytes(key))?;
+    if let Some(token) = token
+        && token.reply_if_repeated(cx, key, options.id != NewId::Auto)?
+    {
+        return Ok(());
     }
     // An entry that is too large must not create a stream, so its size is checked first.
     StreamEntries::check_size(pairs).map_err(append_error)?;
-    let group_trim = options.take_group_trim(cx, args)?;
+    let group_trim = options.take_group_trim();
     let (limits, now_ms) = (parse::block_limits(cx), cx.keyspace.wall_ms);
     let add = |entries: &mut StreamEntries| {
         let id = entries.next_id(options.id, now_ms)?;
@@ -315,7 +305,7 @@ fn trim_arguments(trimmed_to: TrimStrategy) -> (&'static [u8], Vec<u8>) {
 /// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]
 pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut options = XaddOptions::parse(cx, args, false)?;
-    if let Some(trim) = options.take_group_trim(cx, args)? {
+    if let Some(trim) = options.take_group_trim() {
         let removed = trim_by_groups(cx, args[1], trim)?;
         cx.reply.integer(removed as i64);
         return Ok(());

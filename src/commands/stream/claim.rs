@@ -5,7 +5,6 @@ use super::parse;
 use super::write::{write_entry, write_id};
 use crate::base::number::parse_i64;
 use crate::engine::messages::notify;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::stream::{
@@ -179,7 +178,6 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
     let (now_ms, is_replay) = (cx.keyspace.wall_ms, cx.keyspace.is_replay());
     let options = XclaimOptions::parse(&args[5 + ids.len()..], now_ms, is_replay)?;
-    reserve_log_space(cx, args, consumer_ref.effect_bytes(ids.len(), true))?;
 
     let claim = ClaimOptions {
         now_ms,
@@ -248,11 +246,6 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         };
     }
     check_group(cx.keyspace.read_collection(args[1], ValueType::Stream)?, args[1], args[2])?;
-    let pending = cx.keyspace.collection_for_change(consumer_ref.key, ValueType::Stream)?;
-    let pending = pending
-        .and_then(|entry| entry.downcast_large::<Stream>().group(consumer_ref.group))
-        .map_or(0, ConsumerGroup::pending_count);
-    reserve_log_space(cx, args, consumer_ref.effect_bytes(count_max.min(pending), true))?;
 
     let now_ms = cx.keyspace.wall_ms;
     let claim =

@@ -15,10 +15,6 @@ use crate::types::stream::emit_consumer_times;
 
 /// Maximum number of IDs in one effect.
 const IDS_PER_EFFECT_MAX: usize = 500;
-/// Maximum bytes that an ID needs in an effect.
-const ID_BYTES_MAX: usize = 48;
-/// Maximum bytes of an effect without IDs and names.
-const EFFECT_BASE_BYTES: usize = 320;
 
 /// Names of a consumer, its group and its key.
 #[derive(Clone, Copy)]
@@ -74,20 +70,7 @@ pub fn add_id_effects(cx: &mut Cx<'_>, head: &[&[u8]], ids: &[StreamId]) {
     }
 }
 
-/// Returns the maximum log space for [`add_id_effects`]. `name_bytes` is the length of the names in the head.
-pub fn id_effect_bytes(name_bytes: usize, id_count: usize) -> usize {
-    id_count * ID_BYTES_MAX + id_count.div_ceil(IDS_PER_EFFECT_MAX) * (EFFECT_BASE_BYTES + name_bytes)
-}
-
 impl ConsumerRef<'_> {
-    /// Returns the maximum log space in bytes for claiming this number of entries. If `one_each` is true, assumes a
-    /// separate logged command for each entry.
-    pub fn effect_bytes(&self, entries: usize, one_each: bool) -> usize {
-        let effects = if one_each { entries } else { entries / IDS_PER_EFFECT_MAX } + 4;
-        let names = self.key.len() + self.group.len() + self.consumer.len();
-        entries * ID_BYTES_MAX + effects * (EFFECT_BASE_BYTES + names)
-    }
-
     /// Adds the effects that assign entries to the consumer. `claims` has the ID and the number of deliveries of each
     /// entry. `time_ms` is the delivery time of all entries. `last_id` is the LASTID argument of XCLAIM.
     pub fn add_claim_effects(&self, cx: &mut Cx<'_>, claims: &[(StreamId, u64)], time_ms: u64, last_id: StreamId) {

@@ -5,7 +5,6 @@ use super::parse;
 use crate::commands::arguments::parse_integer;
 use crate::commands::server::command::write_help;
 use crate::engine::messages::notify;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::stream::{ConsumerGroup, Stream, StreamEntries, StreamId};
@@ -164,7 +163,6 @@ pub fn create_consumer(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let consumer_ref = ConsumerRef { key: args[2], group: args[3], consumer: args[4] };
     let (ConsumerRef { key, group: name, consumer }, wall_ms) = (consumer_ref, cx.keyspace.wall_ms);
     check_group(cx, key, name)?;
-    reserve_log_space(cx, args, consumer_ref.effect_bytes(0, false))?;
     let add = |_: &StreamEntries, group: &mut ConsumerGroup| {
         let before = group.consumer_times(consumer);
         group.find_or_add_consumer(consumer, wall_ms);

@@ -8,7 +8,6 @@ use super::parse;
 use super::write::write_id;
 use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -20,11 +19,6 @@ use crate::types::features::Feature;
 pub(super) struct Token<'a> {
     pub producer: &'a [u8],
     pub token: &'a [u8],
-}
-
-/// Returns the log space for the effects of the first use of producers in a stream.
-pub(super) fn first_use_bytes(key: &[u8]) -> usize {
-    2 * key.len() + 512
 }
 
 fn configured_limits(cx: &Cx<'_>) -> ProducerLimits {
@@ -109,7 +103,6 @@ pub fn xidmprecord(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         None => {}
     }
     cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
-    reserve_log_space(cx, args, first_use_bytes(key))?;
     if token.record(cx, key, id, 1)? {
         token.add_first_effects(cx, key, id);
     }
@@ -123,7 +116,6 @@ pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let producers = find_stream(cx, key)?.ok_or(ReplyError::NoSuchKey)?.producers.as_ref();
     let limits = parse_limits(&args[2..], producers.map_or(configured, |producers| producers.limits()))?;
     cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
-    reserve_log_space(cx, args, first_use_bytes(key))?;
     let is_change = cx.keyspace.edit_stream_state(key, |stream| {
         let is_change = stream.producers.as_mut().is_none_or(|producers| producers.set_limits(limits));
         stream.producers.get_or_insert_with(|| Box::new(Producers::new(limits)));

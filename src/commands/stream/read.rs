@@ -8,7 +8,6 @@ use crate::base::number::parse_i64;
 use crate::engine::messages::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_ms};
 use crate::execution::context::BlockMode;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::keys::{self, KeyRef, KeyRefs};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -313,7 +312,6 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let request = XreadRequest::parse(cx, args, true)?;
     let Some((group, consumer)) = request.group else { return Err(ReplyError::Syntax) };
     let starts = request.starts(cx)?;
-    reserve_log_for_claims(cx, args, &request, &starts)?;
     let (begin, mut stream_count, mut claimable_ms) = (cx.reply.len(), 0, None);
     for (key, from) in request.keys.iter().zip(&starts) {
         if cx.reply.must_stop(usize::MAX) {
@@ -452,37 +450,4 @@ fn claim_entries(
         (id, new.delivery_count)
     };
     ids.into_iter().map(claim).collect()
-}
-
-/// Reserves log space for the effects of the call.
-fn reserve_log_for_claims(
-    cx: &mut Cx<'_>,
-    args: &[&[u8]],
-    request: &XreadRequest<'_>,
-    starts: &[ReadStart],
-) -> Result<(), ReplyError> {
-    let Some((group, consumer)) = request.group.filter(|_| cx.keyspace.pending_effects.are_needed()) else {
-        return Ok(());
-    };
-    let (most, now_ms, mut bytes) = (request.limit(), cx.keyspace.wall_ms, 0);
-    for (key, from) in request.keys.iter().zip(starts) {
-        let consumer_ref = ConsumerRef { key, group, consumer };
-        let Some(entry) = cx.keyspace.peek(key) else { continue };
-        let stream = entry.load()?.downcast_large::<Stream>();
-        bytes += match from {
-            ReadStart::NewForGroup => {
-                let idle_bytes = request.claim_idle_ms.zip(stream.group(group)).map_or(0, |(idle_ms, group)| {
-                    consumer_ref.effect_bytes(group.idle_count_max(now_ms.checked_sub(idle_ms), most), true)
-                });
-                idle_bytes + consumer_ref.effect_bytes(most.min(stream.entries.len() as usize), false)
-            }
-            _ => {
-                let pending = stream.group(group).and_then(|group| {
-                    group.find_consumer(consumer).and_then(|id| group.consumer(id)).map(|one| one.pending_count())
-                });
-                consumer_ref.effect_bytes(most.min(pending.unwrap_or(0)), true)
-            }
-        };
-    }
-    reserve_log_space(cx, args, bytes)
 }

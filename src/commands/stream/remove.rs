@@ -4,12 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use super::effects::{add_id_effects, id_effect_bytes};
+use super::effects::add_id_effects;
 use super::parse;
-use super::producers::first_use_bytes;
 use crate::base::number::{DecimalText, parse_i64};
 use crate::engine::messages::notify;
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -115,32 +113,6 @@ impl Removal {
     }
 }
 
-/// Returns the log space for the deletion of `count` entries, and for their acknowledgement by all groups.
-fn effect_bytes(key: &[u8], stream: &Stream, count: usize) -> usize {
-    let groups = stream.groups().filter(|(_, group)| group.pending_count() > 0);
-    let acks = groups.map(|(name, group)| id_effect_bytes(key.len() + name.len(), count.min(group.pending_count())));
-    id_effect_bytes(key.len(), count) + acks.sum::<usize>()
-}
-
-/// Reserves log space for [`Removal::trim`]. Before the trim, the stream may get one more entry, and its first
-/// producer.
-pub(super) fn reserve_for_trim(
-    cx: &mut Cx<'_>,
-    args: &[&[u8]],
-    trim: TrimOptions,
-    references: References,
-) -> CommandResult {
-    if !cx.keyspace.pending_effects.are_needed() {
-        return Ok(());
-    }
-    let Some(entry) = cx.keyspace.collection_for_change(args[1], ValueType::Stream)? else { return Ok(()) };
-    let stream = entry.downcast_large::<Stream>();
-    let plan = stream.plan_trim(trim, references == References::Respect);
-    let listed = if references == References::Respect { plan.scattered } else { plan.head };
-    let bytes = effect_bytes(args[1], stream, listed.len() + 1) + first_use_bytes(args[1]);
-    reserve_log_space(cx, args, bytes)
-}
-
 /// Parses `[KEEPREF | DELREF | ACKED] IDS count id ...` in any order. Does not parse the ids.
 fn parse_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(References, &'a [&'a [u8]]), ReplyError> {
     let (mut references, mut ids) = (None, None);
@@ -184,13 +156,12 @@ fn delete_ids(cx: &mut Cx<'_>, args: &[&[u8]], group: Option<&[u8]>) -> CommandR
     };
     let (references, ids) = parse_options(&args[2 + usize::from(group.is_some())..])?;
     let stream = entry.map(|entry| entry.downcast_large::<Stream>());
-    let Some(stream) = stream.filter(|stream| group.is_none_or(|name| stream.group(name).is_some())) else {
+    if stream.is_none_or(|stream| group.is_some_and(|name| stream.group(name).is_none())) {
         cx.reply.array(ids.len());
         ids.iter().for_each(|_| cx.reply.integer(NOT_FOUND));
         return Ok(());
-    };
-    let (bytes, ids) = (effect_bytes(key, stream, ids.len()), parse::ids(ids)?);
-    reserve_log_space(cx, args, bytes)?;
+    }
+    let ids = parse::ids(ids)?;
     let (mut removal, reply) = (Removal::default(), &mut cx.reply);
     reply.array(ids.len());
     cx.keyspace.edit(key, ValueType::Stream, |entry| {

@@ -6,7 +6,7 @@ use crate::commands::arguments::parse_integer;
 use crate::engine::Expiry;
 use crate::engine::messages::notify::{GENERIC, STRING};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::{must_propagate_result, reserve_log_space};
+use crate::execution::effects::must_propagate_result;
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
 use crate::store::bits::{self, BitOperation};
@@ -199,9 +199,6 @@ pub fn bitop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // Replicas with Redis 7 know only four operations.
     let needs_set_effect =
         must_propagate_result(cx, target, sources) || !matches!(operation, Bitop::All(_) | Bitop::Not);
-    if needs_set_effect {
-        reserve_log_space(cx, args, result.len())?;
-    }
     if result.is_empty() {
         if cx.keyspace.remove(target).is_some() {
             cx.keyspace.notify(GENERIC, "del", target);

@@ -2,10 +2,11 @@
 
 use crate::base::number::DecimalText;
 use crate::engine::messages::notify;
-use crate::engine::propagation::effect::effect_bytes_for_request;
+use crate::engine::propagation::effect::request_log_bytes;
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::{must_propagate_result, reserve_log_space};
+use crate::execution::effects::must_propagate_result;
 use crate::execution::rebuild_commands::rebuild_effect;
+use crate::log::space::Purpose;
 use crate::resp::{ErrorClass, ReplyError};
 use crate::store::StringEncoding;
 use crate::store::hyperloglog::{self as hll, CorruptHyperloglog, REGISTER_COUNT};
@@ -92,7 +93,7 @@ fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyEr
     let (count, all) = (hll::count(bytes)?, 0..bytes.len());
     // PFCOUNT is not a write command, so no log space is reserved for it yet.
     let may_change = !cx.engine().is_replica() || cx.session.must_obey();
-    if may_change && cx.keyspace.pending_effects.try_reserve(effect_bytes_for_request(key.len(), args.len())).is_ok() {
+    if may_change && cx.keyspace.pending_effects.try_reserve(request_log_bytes(args), Purpose::Write).is_ok() {
         cx.keyspace.edit_string(key, all, |bytes, _| {
             hll::set_cached_count(bytes, count);
             (1, ())
@@ -123,9 +124,6 @@ pub fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let sparse_bytes_max = if registers == target_registers { usize::MAX } else { sparse_bytes_max(cx) };
     let bytes = hll::pack_registers(&registers, dense, sparse_bytes_max);
     let propagates_result = must_propagate_result(cx, target, &args[2..]);
-    if propagates_result {
-        reserve_log_space(cx, args, effect_bytes_for_request(target.len() + bytes.len(), 5))?;
-    }
     cx.keyspace.update_string(target, StringEncoding::Raw, |_| Ok(bytes))?;
     // Redis uses the event of PFADD here.
     cx.keyspace.notify(notify::STRING, "pfadd", target);

@@ -238,7 +238,7 @@ pub static ROWS: &[CommandSpec] = &[
         CommandGroup::Cluster,
         "trimslots",
         -5,
-        WRITE | ALL_SLOTS,
+        WRITE | REMOVES | ALL_SLOTS,
         KEYSPACE | DANGEROUS,
         cluster::trimslots,
     )

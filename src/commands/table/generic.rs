@@ -62,7 +62,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("destination-db").token("DB").optional(),
             word("replace", "REPLACE").optional(),
         ]),
-    row("del", -2, WRITE | PER_KEY, KEYSPACE, generic::del)
+    row("del", -2, WRITE | REMOVES | PER_KEY, KEYSPACE, generic::del)
         .doc("1.0.0", "Deletes keys.", "O(N), N: keys; for one that holds a collection O(M), M: its elements")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RM | DELETE)])
@@ -291,7 +291,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the type of the value at a key.", "O(1)")
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
-    row("unlink", -2, WRITE | FAST | PER_KEY, KEYSPACE, generic::unlink)
+    row("unlink", -2, WRITE | REMOVES | FAST | PER_KEY, KEYSPACE, generic::unlink)
         .doc(
             "4.0.0",
             "Deletes keys and frees large values in the background.",

@@ -138,14 +138,14 @@ pub static ROWS: &[CommandSpec] = &[
             word("abort", "ABORT").optional(),
             integer("milliseconds").token("TIMEOUT").optional(),
         ]),
-    row("flushall", -1, WRITE | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushall)
+    row("flushall", -1, WRITE | REMOVES | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushall)
         .databases(Databases::All)
         .doc("1.0.0", "Deletes every key of every database.", "O(N), N: keys in all databases")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .args(&[one_of("flush-type", &[word("async", "ASYNC").since("4.0.0"), word("sync", "SYNC").since("6.2.0")])
             .optional()]),
-    row("flushdb", -1, WRITE | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushdb)
+    row("flushdb", -1, WRITE | REMOVES | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushdb)
         .databases(Databases::Selected)
         .doc("1.0.0", "Deletes every key of the database.", "O(N), N: keys in the database")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])

@@ -7,7 +7,6 @@ use cairn_vector::{Changes, Coding, Insertion, ParsedChanges, Projection, Settin
 
 use super::{EF_MAX, INVALID_EF, INVALID_VECTOR, is_word, parse_positive, project, take_vector, wrong_dimension};
 use crate::engine::propagation::effect::{Effect, EffectCommand};
-use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::vector_set::{StoredVectorSet, vector_set_of};
@@ -101,10 +100,8 @@ fn set_of(entry: &mut Entry) -> &mut VectorSet {
     &mut entry.downcast_large_mut::<StoredVectorSet>().set
 }
 
-/// Must be called before the set changes. `bytes` is the result of [`Changes::bytes_max`].
-fn begin_changes(cx: &mut Cx<'_>, args: &[&[u8]], bytes: usize) -> Result<Changes, ReplyError> {
-    reserve_log_space(cx, args, bytes)?;
-    Ok(if cx.keyspace.pending_effects.are_logged() { Changes::new() } else { Changes::default() })
+fn begin_changes(cx: &Cx<'_>) -> Changes {
+    if cx.keyspace.pending_effects.are_logged() { Changes::new() } else { Changes::default() }
 }
 
 fn log_changes(cx: &mut Cx<'_>, key: &[u8], changes: &Changes) {
@@ -135,8 +132,7 @@ pub fn vadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some((planned_id, insertion)) if id == Some(planned_id) => insertion,
         _ => addition.begin(set)?,
     };
-    let bytes = Changes::bytes_max(set, addition.name);
-    let mut changes = begin_changes(cx, args, bytes)?;
+    let mut changes = begin_changes(cx);
     cx.engine().begin_newer_write(Feature::VectorSets, cx.session)?;
     new_set.iter().for_each(|set| changes.create(set.settings()));
     let make = || StoredVectorSet::value(new_set.expect("the key is missing"));
@@ -151,15 +147,14 @@ pub fn vadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// VREM key element
 pub fn vrem(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[1], args[2]);
-    let set = set_for_change(cx, key)?.map(|stored| &stored.set).filter(|set| set.find(name).is_some());
-    let bytes = set.map(|set| Changes::bytes_max(set, name));
-    if let Some(bytes) = bytes {
-        let mut changes = begin_changes(cx, args, bytes)?;
+    let exists = set_for_change(cx, key)?.is_some_and(|stored| stored.set.find(name).is_some());
+    if exists {
+        let mut changes = begin_changes(cx);
         cx.engine().on_newer_write(Feature::VectorSets);
         cx.keyspace.edit(key, ValueType::VectorSet, |entry| (1, set_of(entry).remove(name, &mut changes)))?;
         log_changes(cx, key, &changes);
     }
-    cx.reply.boolean(bytes.is_some());
+    cx.reply.boolean(exists);
     Ok(())
 }
 

@@ -320,7 +320,7 @@ pub fn store_zset(cx: &mut Cx<'_>, args: &[&[u8]], result: SortedMembers, event:
         lazyfree::free_entry(removed);
     } else {
         let entry = result.into_value(limits(cx)).into_entry(key, None, cx.keyspace.new_key_lru());
-        let effect = prepare_result_effect(cx, args, entry.view(), key)?;
+        let effect = prepare_result_effect(cx, entry.view(), key);
         lazyfree::free_entry(cx.keyspace.put(entry));
         cx.keyspace.notify(notify::ZSET, event, key);
         cx.keyspace.effect = effect;

@@ -121,6 +121,7 @@ impl CatalogEffects {
     }
 
     /// Returns the log space that the effects need.
+    #[cfg(test)]
     pub fn log_bytes(&self) -> usize {
         self.iter().map(|effect| record::record_bytes(effect.bytes().len())).sum()
     }

@@ -66,12 +66,6 @@ impl Session {
         matches!(self.origin, Origin::Primary { .. } | Origin::File { .. })
     }
 
-    /// Returns true if a transaction or script is undone after the disk has refused one of its writes. An import or a
-    /// move needs no undo, because it fails as a whole.
-    pub fn undoes_refused_writes(&self) -> bool {
-        !matches!(self.origin, Origin::File { .. } | Origin::Move(_))
-    }
-
     /// Returns true if commands wait for locks without a time limit, because nobody would send them again.
     #[inline]
     pub fn waits_for_locks(&self) -> bool {

@@ -102,7 +102,7 @@ impl Engine {
         }
         if is_large {
             let bytes = keys.iter().map(|key| del_effect_bytes(key)).sum();
-            if propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
+            if propagator.is_some_and(|propagator| propagator.reserve_removal(bytes).is_err()) {
                 // The log has stopped. The next step removes the whole database with one record.
                 return Vec::new();
             }

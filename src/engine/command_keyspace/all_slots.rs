@@ -12,6 +12,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::random;
 use crate::engine::propagation::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
+use crate::log::space::Purpose;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree;
 use crate::store::{Db, DbIndex, DbRef, SlotData, StoredEntry};
@@ -125,8 +126,8 @@ impl CommandKeyspace<'_> {
         let bytes: usize = keys.iter().map(|key| del_effect_bytes(key)).sum();
         // The request has reserved log space, but a scan may find more expired keys than fit into this space.
         let has_space = match self.pending_effects.propagator() {
-            Some(propagator) if !self.slots.has_any_locked() => propagator.reserve(bytes).is_ok(),
-            _ => self.pending_effects.try_reserve(bytes).is_ok(),
+            Some(propagator) if !self.slots.has_any_locked() => propagator.reserve_removal(bytes).is_ok(),
+            _ => self.pending_effects.try_reserve(bytes, Purpose::Removal).is_ok(),
         };
         if keys.is_empty() || !has_space {
             return;
@@ -206,13 +207,14 @@ impl CommandKeyspace<'_> {
         None
     }
 
-    /// Reserves log space for the effects of FLUSHDB or SWAPDB: one effect for each slot and database that has keys.
-    pub fn reserve_log_space_by_slot(
+    /// Reserves log space for a flush: one effect for each slot and database that has keys. A flush may use the last
+    /// free space, and its undo would have to load all keys.
+    pub fn reserve_for_flush(
         &mut self,
         slots: impl Iterator<Item = SlotId>,
         databases: std::ops::Range<DbIndex>,
     ) -> Result<(), JournalError> {
-        /// Log space for one effect: FLUSHDB, or SWAPDB with two numbers.
+        /// Log space for one FLUSHDB.
         const EFFECT_BYTES: usize = 64;
         if !self.pending_effects.are_needed() {
             return Ok(());
@@ -220,7 +222,7 @@ impl CommandKeyspace<'_> {
         let of_slot =
             |slot: &SlotData| slot.dbs().filter(|(index, db)| databases.contains(index) && !db.is_empty()).count();
         let effects: usize = slots.map(|id| of_slot(self.slots.slot(id))).sum();
-        self.pending_effects.reserve_log_space(effects * EFFECT_BYTES)
+        self.pending_effects.reserve(effects * EFFECT_BYTES, Purpose::Reclaim)
     }
 
     /// Removes all keys of these slots and databases and returns them. Each key counts as a change. Notifies the

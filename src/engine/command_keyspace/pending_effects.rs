@@ -17,6 +17,7 @@ use crate::engine::propagation::effect::EffectCommand;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::replication::replication_stream::ReplicationCommands;
 use crate::log::journal_health::JournalError;
+use crate::log::space::Purpose;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;
 
@@ -27,6 +28,8 @@ pub struct PendingEffects<'a> {
     propagator: Option<Propagator<'a>>,
     /// Log space that is reserved for the effects of this command or transaction, in bytes.
     reserved_bytes: usize,
+    /// True if the log has accepted a reservation for a write. Further writes are then the rest of this one.
+    has_begun_write: bool,
     /// The error for a write that the log has refused. All later reservations return it.
     refusal: Option<JournalError>,
     /// True if a script has switched off replication with `redis.set_repl`.
@@ -48,7 +51,14 @@ struct CollectedEffects {
 impl<'a> PendingEffects<'a> {
     #[inline(always)]
     pub(super) fn new(propagator: Option<Propagator<'a>>) -> PendingEffects<'a> {
-        PendingEffects { propagator, reserved_bytes: 0, refusal: None, skips_replicas: false, collected: None }
+        PendingEffects {
+            propagator,
+            reserved_bytes: 0,
+            has_begun_write: false,
+            refusal: None,
+            skips_replicas: false,
+            collected: None,
+        }
     }
 
     pub fn propagator(&self) -> Option<Propagator<'a>> {
@@ -130,13 +140,10 @@ impl<'a> PendingEffects<'a> {
 
     // ---- log space ----------------------------------------------------------------------------------------------
 
-    /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change
-    /// nothing if the call fails.
-    ///
-    /// After its first change, a transaction or script may use preallocated space even on a full disk, so that it can
-    /// finish. After a failure, all its later writes fail too, and `execution/undo.rs` undoes the earlier ones.
-    pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
-        self.try_reserve(bytes).inspect_err(|refusal| self.refuse(*refusal))
+    /// Makes sure that the log has space for the pending effects and for `bytes` more. After a failure, all later
+    /// writes of the transaction or script fail too, and `execution/undo.rs` undoes the earlier ones.
+    pub fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        self.try_reserve(bytes, purpose).inspect_err(|refusal| self.refuse(*refusal))
     }
 
     /// Records that a write has failed because of the disk.
@@ -144,20 +151,25 @@ impl<'a> PendingEffects<'a> {
         self.refusal = Some(refusal);
     }
 
-    /// Like [`PendingEffects::reserve_log_space`], for a change that the command can leave out. Later writes go on after
-    /// a failure.
-    pub fn try_reserve(&mut self, bytes: usize) -> Result<(), JournalError> {
-        let Some(propagator) = self.propagator else { return Ok(()) };
-        let needed = self.reserved_bytes + bytes;
+    /// Like [`PendingEffects::reserve`], but later writes go on after a failure.
+    #[inline(always)]
+    pub fn try_reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        let Some(Propagator { sink: Some(sink), lane, .. }) = self.propagator else { return Ok(()) };
         if let Some(refusal) = self.refusal {
             return Err(refusal);
-        } else if self.is_empty() {
-            propagator.reserve(needed)?
-        } else {
-            propagator.reserve_for_rest(needed)?
         }
+        let (needed, is_write) = (self.reserved_bytes.max(self.log_bytes() + bytes), purpose == Purpose::Write);
+        let is_rest = is_write && self.has_begun_write && !self.is_empty();
+        sink.reserve(lane, needed, if is_rest { Purpose::Rest } else { purpose })?;
         self.reserved_bytes = needed;
+        self.has_begun_write |= is_write;
         Ok(())
+    }
+
+    /// Returns true if the reserved space is enough for the pending effects and for `bytes` more.
+    #[inline]
+    pub fn has_reserved(&self, bytes: usize) -> bool {
+        self.log_bytes() + bytes <= self.reserved_bytes || !self.are_logged()
     }
 
     /// Returns the error, if the log has refused a write of this transaction or script.
@@ -165,36 +177,21 @@ impl<'a> PendingEffects<'a> {
         self.refusal
     }
 
-    /// Reduces the reserved log space to the size of the pending effects. Each command reserves more than it needs, so
-    /// a long script would otherwise accumulate unused space.
-    pub fn release_unused_reserve(&mut self) {
-        self.reserved_bytes = self.log_bytes();
-    }
-
-    /// Releases the log space that the finished commands of a transaction have reserved but not used. Keeps the
-    /// `request_log_bytes` that EXEC has reserved for the queued requests.
-    pub fn release_unused_additions(&mut self, request_log_bytes: usize) {
-        self.reserved_bytes = self.reserved_bytes.min(self.log_bytes() + request_log_bytes);
-    }
-
+    #[inline]
     fn log_bytes(&self) -> usize {
         self.collected.as_ref().map_or(0, |collected| collected.for_log.bytes())
-    }
-
-    /// Sets the log space that was reserved for all commands of a transaction. Called before the first of them runs.
-    pub fn set_reserved_bytes(&mut self, bytes: usize) {
-        self.reserved_bytes = bytes;
     }
 
     /// Returns true if the log has `bytes` of space to record the removal of expired keys. Write commands have already
     /// reserved this space. For other commands, this function reserves it.
     pub(super) fn can_delete_expired(&mut self, bytes: usize) -> bool {
-        self.propagator.is_none_or(|propagator| propagator.may_write) || self.try_reserve(bytes).is_ok()
+        self.propagator.is_none_or(|propagator| propagator.may_write)
+            || self.try_reserve(bytes, Purpose::Removal).is_ok()
     }
 
     /// Prepares for a command of another client, which reserves its log space itself.
     pub(super) fn switch_client(&mut self) {
-        (self.reserved_bytes, self.refusal) = (0, None);
+        (self.reserved_bytes, self.has_begun_write, self.refusal) = (0, false, None);
         if let Some(propagator) = &mut self.propagator {
             propagator.may_write = true;
         }
@@ -243,17 +240,15 @@ impl CommandKeyspace<'_> {
         }
     }
 
-    /// Reserves log space for a change of the catalog, and records its effects for the log. The command must hold all
-    /// slots, and must change the catalog only after this call has succeeded.
-    pub fn add_catalog_effects(&mut self, store: &CatalogStore, effects: &CatalogEffects) -> Result<(), JournalError> {
-        self.pending_effects.reserve_log_space(effects.log_bytes())?;
+    /// Records the effects of a change of the catalog for the log. The command must hold all slots, and must change the
+    /// catalog only after this call.
+    pub fn add_catalog_effects(&mut self, store: &CatalogStore, effects: &CatalogEffects) {
         store.begin();
         self.pending_effects.collected.get_or_insert_default().includes_catalog = true;
         for effect in effects.iter() {
             let change = self.number_change(SlotId::CATALOG, 0, &[]);
             self.pending_effects.collect(|collected| collected.for_log.push_encoded(&change, effect));
         }
-        Ok(())
     }
 
     /// Returns the record of a change with the next sequence number of its slot.
@@ -263,15 +258,11 @@ impl CommandKeyspace<'_> {
         SlotChange { slot, database, sequence, time_ms: self.wall_ms, arguments }
     }
 
-    /// Propagates all pending effects, and then the effect `arguments`. If there are no pending effects, avoids the
-    /// cost of a transaction.
+    /// Propagates one effect without the cost of a transaction. There must be no pending effects.
     #[inline]
     pub fn propagate_one(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) -> Result<(), JournalError> {
         let Some(propagator) = self.pending_effects.propagator else { return Ok(()) };
-        if !self.pending_effects.is_empty() {
-            self.add_effect(id, database, arguments);
-            return self.propagate();
-        }
+        debug_assert!(self.pending_effects.is_empty(), "the pending effects come first");
         let mut write = propagator.begin_write();
         if self.pending_effects.are_replicated() {
             write.replicate(id, database, [arguments]);
@@ -284,7 +275,8 @@ impl CommandKeyspace<'_> {
 
     /// Propagates all pending effects as one transaction.
     pub fn propagate(&mut self) -> Result<(), JournalError> {
-        let PendingEffects { propagator: Some(propagator), collected: Some(collected), .. } = &mut self.pending_effects
+        let PendingEffects { propagator: Some(propagator), collected: Some(collected), reserved_bytes, .. } =
+            &mut self.pending_effects
         else {
             return Ok(());
         };
@@ -302,6 +294,7 @@ impl CommandKeyspace<'_> {
         if std::mem::take(includes_catalog) {
             propagator.commit_catalog();
         }
+        *reserved_bytes = reserved_bytes.saturating_sub(effects.bytes());
         commands.clear();
         effects.clear();
         result

@@ -300,7 +300,7 @@ impl EvictionRun<'_> {
         let entry = slot.visible_db(index).and_then(|db| db.entry_of_word(victim.word));
         let entry = entry.filter(|entry| self.score(*entry) >= Some(victim.score)).ok_or(NotEvicted::Outdated)?;
         let key = &SmallVec::<[u8; 128]>::from_slice(entry.key())[..];
-        if self.propagator.is_some_and(|propagator| propagator.reserve(del_effect_bytes(key)).is_err()) {
+        if self.propagator.is_some_and(|propagator| propagator.reserve_removal(del_effect_bytes(key)).is_err()) {
             return Err(NotEvicted::LogIsFull);
         }
         let before = memory::thread_bytes();

@@ -163,7 +163,7 @@ pub fn expire_local_keys(engine: &Engine) {
         let Some(entry) = entry.filter(|entry| entry.expiry_ms().is_some()) else { continue };
         let propagator = Propagator::for_engine(engine, sink.as_deref(), engine.background_lane(), true);
         if !entry.is_expired(now_ms)
-            || propagator.is_some_and(|propagator| propagator.reserve(del_effect_bytes(&key)).is_err())
+            || propagator.is_some_and(|propagator| propagator.reserve_removal(del_effect_bytes(&key)).is_err())
         {
             engine.replication.role.local_expiries.add(index, &key);
             continue;
@@ -180,7 +180,7 @@ fn may_expire(engine: &Engine) -> bool {
 }
 
 fn must_stop(engine: &Engine, sink: Option<&dyn EffectSink>) -> bool {
-    sink.is_some_and(|sink| !sink.is_running()) || !may_expire(engine)
+    sink.is_some_and(|sink| !sink.is_running() && sink.has_failed()) || !may_expire(engine)
 }
 
 /// Locks a slot. First locks the global lock shared, because a thread that has the global lock exclusively may use all
@@ -228,7 +228,7 @@ fn expire_slot(
             }
             let bytes: usize = expired.iter().map(|key| del_effect_bytes(key)).sum();
             let propagator = thread.propagator(engine, sink);
-            if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
+            if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve_removal(bytes).is_err()) {
                 expired.iter().for_each(|key| db.update_earliest_expiry(scan_position(hasher.hash(key)), 0));
                 return 0;
             }
@@ -244,7 +244,7 @@ fn expire_slot(
             for key in &with_fields {
                 loop {
                     let propagator = thread.propagator(engine, sink);
-                    if !may_expire(engine) || propagator.is_some_and(|propagator| !propagator.is_running()) {
+                    if !may_expire(engine) {
                         return 0;
                     }
                     let hash = ExpiringHash { engine, propagator, id, index, key, now_ms };
@@ -322,8 +322,9 @@ impl ExpiringHash<'_> {
         let entry = db.entry(at).load().ok()?;
         let names = HashRef::new(entry).expired_fields(self.now_ms, FIELDS_PER_LOCK);
         let bytes = hdel_effect_bytes(key, &names);
-        if self.propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
-            return earliest_field_expiry_ms(entry);
+        if self.propagator.is_some_and(|propagator| propagator.reserve_removal(bytes).is_err()) {
+            // The hash stays due, so the next cycle tries again.
+            return None;
         }
         if self.engine.keyspace.has_observers() {
             self.engine.keyspace.notify(self.id, slot, &Change::Items { db: self.index, hash: hasher.hash(key) });

@@ -21,6 +21,7 @@ use crate::log::journal::Journal;
 use crate::log::journal_health::{JournalError, JournalState};
 use crate::log::record::{self, EffectArguments, OwnedEffect};
 use crate::log::replication::StreamFile;
+use crate::log::space::{Purpose, SpaceAccount};
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;
 
@@ -32,7 +33,7 @@ pub trait EffectSink: Send + Sync {
     /// Appends the effects of one transaction. The caller holds the locks of all their slots. After a crash, either
     /// all of them are in the log or none.
     fn append_transaction(&self, lane: usize, parts: &TransactionBuffer) -> Result<(), JournalError>;
-    /// Returns true if the log accepts effects. If not, no key may change.
+    /// Returns true if the log accepts all effects. If not, it may still accept removals.
     fn is_running(&self) -> bool;
     /// Returns the reason why the log accepts no effects.
     fn stop_reason(&self) -> Option<String>;
@@ -49,11 +50,8 @@ pub trait EffectSink: Send + Sync {
     fn make_durable(&self) -> Result<(), JournalError>;
     /// Makes the log fail permanently, because the memory has a change that cannot be stored.
     fn fail(&self, reason: &str);
-    /// Reserves space for effects of this size, before any key changes. Replaces the earlier reservation of the lane.
-    fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
-    /// Like [`EffectSink::reserve`], for a transaction or script that has changed keys already. Also succeeds on a full
-    /// disk, while preallocated space is left.
-    fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
+    /// Reserves space for effects of this size. Replaces the earlier reservation of the lane.
+    fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError>;
     /// Frees the reserved space that the effects have not used. A log without files does nothing.
     fn end_reservation(&self, _lane: usize) {}
     /// Stores a text as the only record of a file in the directory of the log. The text must survive if the process is
@@ -65,9 +63,9 @@ pub trait EffectSink: Send + Sync {
     fn disk_bytes(&self) -> Option<u64> {
         None
     }
-    /// Returns about how much disk space the log can still use. A log without files has no limit.
-    fn free_bytes(&self) -> u64 {
-        u64::MAX
+    /// Returns the account of the disk space, or `None` if the log has no files.
+    fn space(&self) -> Option<&Arc<SpaceAccount>> {
+        None
     }
     /// Returns the files of the replication stream, and creates them at the first call.
     fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {
@@ -133,17 +131,13 @@ impl<T: MemorySink> EffectSink for T {
         unreachable!("only a log with files fails: {reason}");
     }
 
-    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        Ok(())
-    }
-
-    fn reserve_for_rest(&self, _: usize, _: usize) -> Result<(), JournalError> {
+    fn reserve(&self, _: usize, _: usize, _: Purpose) -> Result<(), JournalError> {
         Ok(())
     }
 }
 
 /// Estimates the log space for a request, from its size in bytes and its number of arguments. The estimate includes a
-/// DEL for each key, in case the key has expired. Commands with larger effects must reserve more.
+/// DEL for each key, in case the key has expired. `execution/log_space.rs` handles larger effects.
 #[inline]
 pub fn effect_bytes_for_request(bytes: usize, arguments: usize) -> usize {
     /// Space for each argument, because an argument can become a separate record.
@@ -153,6 +147,12 @@ pub fn effect_bytes_for_request(bytes: usize, arguments: usize) -> usize {
     /// Assumed maximum size of all keys of a request. A longer request consists mainly of values.
     const KEYS_BYTES_MAX: usize = 1 << 20;
     bytes + bytes.min(KEYS_BYTES_MAX) + arguments * PER_ARGUMENT_BYTES + EXTRA_BYTES
+}
+
+/// Like [`effect_bytes_for_request`], for a request with these arguments.
+#[inline]
+pub fn request_log_bytes(args: &[&[u8]]) -> usize {
+    effect_bytes_for_request(args.iter().map(|argument| argument.len()).sum(), args.len())
 }
 
 /// Returns the log space for the removal of a key.
@@ -212,12 +212,8 @@ impl EffectSink for Journal {
         Journal::fail(self, reason);
     }
 
-    fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        Journal::reserve(self, lane, bytes)
-    }
-
-    fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        Journal::reserve_for_rest(self, lane, bytes)
+    fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        Journal::reserve(self, lane, bytes, purpose)
     }
 
     fn end_reservation(&self, lane: usize) {
@@ -233,8 +229,8 @@ impl EffectSink for Journal {
         Journal::disk_bytes(self).ok()
     }
 
-    fn free_bytes(&self) -> u64 {
-        Journal::free_bytes(self)
+    fn space(&self) -> Option<&Arc<SpaceAccount>> {
+        Some(Journal::space(self))
     }
 
     fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {

@@ -26,6 +26,7 @@ use crate::engine::replication::replication_stream::{ReplicationCursor, Replicat
 use crate::engine::state::Engine;
 use crate::engine::temporary_files;
 use crate::log::journal_health::JournalError;
+use crate::log::space::Purpose;
 use crate::log::transaction::SlotChange;
 use crate::replication::ids::ReplicationIds;
 use crate::store::keyspace::{ObserverRegistration, SlotObserver};
@@ -194,14 +195,9 @@ impl<'a> Propagator<'a> {
         })
     }
 
-    /// Reserves space in the log for effects of this size. Replaces the earlier reservation of the lane.
-    pub fn reserve(&self, bytes: usize) -> Result<(), JournalError> {
-        self.sink.map_or(Ok(()), |sink| sink.reserve(self.lane, bytes))
-    }
-
-    /// Like [`Propagator::reserve`], for a transaction or script that has changed keys already.
-    pub fn reserve_for_rest(&self, bytes: usize) -> Result<(), JournalError> {
-        self.sink.map_or(Ok(()), |sink| sink.reserve_for_rest(self.lane, bytes))
+    /// Reserves space in the log for effects that only remove data. Replaces the earlier reservation of the lane.
+    pub fn reserve_removal(&self, bytes: usize) -> Result<(), JournalError> {
+        self.sink.map_or(Ok(()), |sink| sink.reserve(self.lane, bytes, Purpose::Removal))
     }
 
     /// Stores a piece of the effects of a large transaction until its end.

@@ -34,6 +34,7 @@ use crate::execution::spec::{
     WRITE,
 };
 use crate::execution::{CommandLookup, Executor, effects, keys};
+use crate::log::space::Purpose;
 use crate::log::transaction::TransactionBuffer;
 use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, RequestKind, RunConditions, StreamState};
 use crate::resp::ReplyError;
@@ -133,7 +134,7 @@ fn run_conditions(worker: &Worker, session: &Session) -> RunConditions {
         may_reject: engine.slots.has_refused()
             || session.lacks_database
             || worker.effect_sink().is_some_and(|sink| !sink.is_running()),
-        free_disk_bytes: worker.effect_sink().map(|sink| sink.free_bytes()),
+        free_disk_bytes: worker.effect_sink().and_then(|sink| Some(sink.space()?.free_bytes())),
     }
 }
 
@@ -173,7 +174,7 @@ fn classify(lookup: &CommandLookup, engine: &Engine, args: &[&[u8]], slots: &mut
 /// Reserves log space for the run. Returns false if the log has no space.
 fn reserve_log_space(worker: &Worker, run: &ParallelRun) -> bool {
     let bytes = effect_bytes_for_request(run.bytes, run.arguments);
-    worker.effect_sink().is_none_or(|sink| sink.reserve(worker.index, bytes).is_ok())
+    worker.effect_sink().is_none_or(|sink| sink.reserve(worker.index, bytes, Purpose::Write).is_ok())
 }
 
 /// Appends the records of a run to the log. If the log refuses them, adds a failure to the session.

@@ -12,6 +12,7 @@ use crate::engine::clients::pause::PauseKind;
 use crate::engine::propagation::effect::EffectSink;
 use crate::execution::testing::TestServer;
 use crate::log::journal_health::JournalError;
+use crate::log::space::Purpose;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::replication::acks::AckStatus;
 use crate::store::blocked_clients::ReadyKey;
@@ -112,17 +113,13 @@ fn the_reply_to_a_transaction_waits_for_the_replicas_of_its_own_term() {
     }
 }
 
-/// A log that starts a pause when a write reserves space. That is after the check for a pause, and before the write.
+/// A log that starts a pause when a write asks if it must be delayed. That is after the check for a pause, and before
+/// the write.
 struct PausingLog(Arc<Engine>, Arc<dyn EffectSink>);
 
 impl EffectSink for PausingLog {
-    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        self.0.pause.set(PauseKind::Write, u64::MAX);
+    fn reserve(&self, _: usize, _: usize, _: Purpose) -> Result<(), JournalError> {
         Ok(())
-    }
-
-    fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        self.1.reserve_for_rest(lane, bytes)
     }
 
     fn append(&self, lane: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
@@ -134,7 +131,8 @@ impl EffectSink for PausingLog {
     }
 
     fn is_running(&self) -> bool {
-        self.1.is_running()
+        self.0.pause.set(PauseKind::Write, u64::MAX);
+        false
     }
 
     fn stop_reason(&self) -> Option<String> {
@@ -170,6 +168,7 @@ impl EffectSink for PausingLog {
 fn a_write_that_began_before_a_pause_removes_its_expired_key() {
     let mut server = TestServer::new();
     let engine = server.engine.clone();
+    engine.persistence.set_write_delay(1);
     let log = Arc::new(PausingLog(engine.clone(), engine.effect_sink().unwrap()));
     engine.change_feeds(|feeds| feeds.set_log(Some(log)));
     server.insert_expired(0, "old");
@@ -185,6 +184,7 @@ fn a_write_to_all_slots_waits_for_a_pause_that_began_after_its_admission() {
     let mut server = TestServer::new();
     server.run("SET key value");
     let engine = server.engine.clone();
+    engine.persistence.set_write_delay(1);
     let log = Arc::new(PausingLog(engine.clone(), engine.effect_sink().unwrap()));
     engine.change_feeds(|feeds| feeds.set_log(Some(log)));
     let (progress, _) = server.run_batch(0, &[b"FLUSHALL"], &[1]);

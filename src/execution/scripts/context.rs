@@ -12,7 +12,7 @@ use crate::cluster::topology::SlotOwner;
 use crate::config::Config;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::locks::slot_reservations::SlotReservation;
-use crate::engine::propagation::effect::{Effect, effect_bytes_for_request};
+use crate::engine::propagation::effect::Effect;
 use crate::engine::replication::local_sender;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
 use crate::engine::script::{BusyScript, CallResult, Interrupt, Runnable, ScriptHost};
@@ -25,7 +25,7 @@ use crate::execution::registry::Command;
 use crate::execution::replication::copy_check;
 use crate::execution::slot_locks::check_refused_slots;
 use crate::execution::spec::{SCANS_SLOTS, WRITE};
-use crate::execution::{Refusal, effects, statistics};
+use crate::execution::{Refusal, effects, log_space, statistics};
 use crate::resp::reply::ReplyFits;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::SlotState;
@@ -33,16 +33,9 @@ use crate::store::SlotState;
 /// Interval at which a busy script lets its worker serve other clients.
 const SERVE_OTHERS_PERIOD_NS: u64 = 1_000_000;
 
-/// Log space that the first write of a script reserves for later small writes.
-const ADVANCE_BYTES: usize = 64 << 10;
-
 /// A `LockTimeout` ends early if its busy flag is true. A waiting script checks for interrupts itself, so it passes
 /// this flag, which is always false.
 static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
-
-fn request_effect_bytes(args: &[&[u8]]) -> usize {
-    effect_bytes_for_request(args.iter().map(|one| one.len()).sum(), args.len())
-}
 
 /// Returns the error for a command of a script that this node of a cluster does not serve.
 fn cluster_error(command: &Command, unserved: Unserved, config: &Config) -> ReplyError {
@@ -72,8 +65,6 @@ pub struct ScriptContext<'c, 'a> {
     runnable: &'c Runnable,
     args: &'c [&'c [u8]],
     limits: ScriptLimits,
-    /// Log space that the first write has reserved for later writes, in bytes.
-    advance_bytes: usize,
     /// In a cluster, the only slot that the script may use. `None` until the script uses a key. Ignored if
     /// `may_cross_slots` is true.
     cluster_slot: Option<SlotId>,
@@ -115,7 +106,6 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
                 is_memory_full: memory_full,
                 has_written: false,
             },
-            advance_bytes: 0,
             cluster_slot: keys.first().map(|key| SlotId::of_key(key)),
             may_cross_slots: !declares || flags & ALLOW_CROSS_SLOT != 0,
             is_single_call,
@@ -265,33 +255,12 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         Ok(())
     }
 
-    /// Returns the length of the longest argument of a command, if it is a large argument of the script. Otherwise 0.
-    fn passed_bytes(&self, args: &[&[u8]]) -> usize {
-        let longest = args.iter().max_by_key(|argument| argument.len());
-        longest.filter(|it| it.len() > ADVANCE_BYTES && self.args.contains(it)).map_or(0, |it| it.len())
-    }
-
     /// Must be called before a command that writes. Returns an error if the command must not run.
     fn prepare_write(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         if self.busy_script.as_ref().is_some_and(|busy_script| !busy_script.begin_write()) {
             return Err(CallResult::Interrupted(Interrupt::Killed));
         }
-        let mut bytes = request_effect_bytes(args);
-        if !self.limits.has_written {
-            // Also reserves space for the arguments of the script and for small writes. So most scripts that have begun
-            // to write can finish, even if the disk becomes full.
-            self.advance_bytes = request_effect_bytes(self.args) - self.passed_bytes(args) + ADVANCE_BYTES;
-            bytes += self.advance_bytes;
-        } else if !self.is_single_call {
-            let reserved = bytes.min(self.advance_bytes);
-            self.advance_bytes -= reserved;
-            bytes -= reserved;
-        }
-        if self.is_single_call {
-            // Release unused log space only outside of a transaction. In a transaction, later commands need it.
-            self.cx.keyspace.pending_effects.release_unused_reserve();
-        }
-        if let Err(refusal) = self.cx.keyspace.pending_effects.reserve_log_space(bytes) {
+        if let Err(refusal) = log_space::reserve_for_request(self.cx, command, args) {
             let error = effects::log_stopped_error(self.cx, refusal);
             return Err(self.refuse_command(Some(command), error));
         }

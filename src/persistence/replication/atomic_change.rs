@@ -25,6 +25,7 @@ use crate::log::record::{self, Record};
 use crate::log::replication::StreamFile;
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_batch::{GrowingLog, PausedBatch, SlotLogBatch};
+use crate::log::space::Purpose;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::persistence::log_store::LogStore;
 use crate::persistence::slot_loader;
@@ -166,7 +167,7 @@ impl<'a> AtomicChange<'a> {
                 .and_then(|()| is_equal.then_some(()).ok_or(io::Error::other("the memory differs from the slot logs")))
                 .inspect_err(|error| log.journal.fail(&format!("ending a change of many slots: {error}")))
         });
-        log.update_largest_slot();
+        log.update_account();
         log.continue_checkpoints(self.checkpointer);
         outcome
     }
@@ -192,12 +193,8 @@ impl EffectSink for RecordBuffer {
         Ok(())
     }
 
-    fn reserve(&self, _: usize, bytes: usize) -> Result<(), JournalError> {
+    fn reserve(&self, _: usize, bytes: usize, _: Purpose) -> Result<(), JournalError> {
         if bytes > record::EFFECT_BYTES_MAX { Err(JournalError::TooLarge) } else { Ok(()) }
-    }
-
-    fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        self.reserve(lane, bytes)
     }
 
     fn is_running(&self) -> bool {

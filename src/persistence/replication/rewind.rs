@@ -363,7 +363,7 @@ fn empty_slots(engine: &Engine, slots: &SlotSet) -> io::Result<()> {
             }
             engine.keyspace.number_unlogged_change(&mut slot);
             if let Some(propagator) = Propagator::for_engine(engine, sink.as_deref(), engine.background_lane(), true) {
-                is_logged = is_logged && propagator.reserve(FLUSH_EFFECT_BYTES).is_ok();
+                is_logged = is_logged && propagator.reserve_removal(FLUSH_EFFECT_BYTES).is_ok();
                 if is_logged {
                     propagator.propagate_slot_flush(&mut slot, id, index, clock::unix_ms(), &[]);
                 }

@@ -17,6 +17,7 @@ use crate::engine::{EffectSink, Engine};
 use crate::execution::replay::Replayer;
 use crate::log::journal::Journal;
 use crate::log::journal_health::JournalError;
+use crate::log::space::Purpose;
 use crate::log::transaction::{self, TransactionBuffer};
 use crate::persistence::slot_loader;
 use crate::store::DbIndex;
@@ -284,19 +285,15 @@ impl EffectSink for RecordingSink {
         self.journal.fail(reason);
     }
 
-    fn reserve(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        self.journal.reserve(lane, bytes)
+    fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
+        // Refuse every third rest, because the simulated disk is rarely full in the middle of a transaction.
+        if purpose == Purpose::Rest && self.late_reservations.fetch_add(1, Ordering::Relaxed) % 3 == 1 {
+            return Err(JournalError::Full);
+        }
+        self.journal.reserve(lane, bytes, purpose)
     }
 
     fn end_reservation(&self, lane: usize) {
         self.journal.end_reservation(lane);
-    }
-
-    fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
-        // Refuse every third call, because the simulated disk is rarely full in the middle of a transaction.
-        if self.late_reservations.fetch_add(1, Ordering::Relaxed) % 3 == 1 {
-            return Err(JournalError::Full);
-        }
-        self.journal.reserve_for_rest(lane, bytes)
     }
 }

@@ -169,7 +169,7 @@ impl SimulatedServer {
     fn tuning(&self) -> (u64, CheckpointTuning) {
         let report = LogStatus {
             checkpoint_due_bytes: self.log.checkpoint_due_bytes(),
-            free_bytes: self.log.journal.free_bytes(),
+            free_bytes: self.log.journal.space().free_bytes(),
             live_bytes: self.log.usage().live_bytes,
             ..LogStatus::default()
         };

@@ -66,14 +66,6 @@ impl ConsumerGroup {
         ClaimResult::Claimed(pending)
     }
 
-    /// Returns an upper limit for the number of entries that [`ConsumerGroup::idle_entries`] finds.
-    pub fn idle_count_max(&self, delivered_until_ms: Option<u64>, count_max: usize) -> usize {
-        match self.claim_order.has_times() {
-            true => self.idle_ids(delivered_until_ms).take(count_max).count(),
-            false => self.pending_count().min(count_max),
-        }
-    }
-
     fn idle_ids(&self, delivered_until_ms: Option<u64>) -> impl Iterator<Item = StreamId> {
         self.claim_order.iter().take_while(move |(time_ms, _)| *time_ms <= delivered_until_ms).map(|(_, id)| id)
     }

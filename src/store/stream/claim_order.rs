@@ -63,10 +63,6 @@ impl ClaimOrder {
         self.next_turn
     }
 
-    pub fn has_times(&self) -> bool {
-        self.by_time.is_some()
-    }
-
     /// `pending` has all pending entries of the group.
     pub fn index_times(&mut self, pending: &BTreeMap<StreamId, StoredEntry>) {
         let owned = pending.iter().filter(|(_, stored)| stored.turn().is_none());

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use super::{CheckpointOptions, CheckpointOutcome, CheckpointSlotError, LiveSlots, Pacer, PendingRecords, SlotProblem};
 use crate::compaction::{CompactionStats, Compactor, EffectClassifier, HistoryRebuilder, LiveKeyCounter};
+use crate::extents::UNIT_BYTES;
 use crate::manifest::SlotLog;
 use crate::slot_log_batch::{SlotLogBatch, SlotLogChange};
+use crate::space::Purpose;
 use crate::tablespace::TablespaceVersion;
 use cairn_base::hash::KeyHasher;
 use cairn_base::key_slot::SlotId;
@@ -164,8 +166,10 @@ impl NewRecords {
         outcome: &mut CheckpointOutcome,
     ) -> Result<(), CheckpointSlotError> {
         let NewRecords { slot, placement, pending_count, last_sequence, stats } = self;
-        SlotProblem::check_space(slot, batch, buffer_start)?;
         let bytes = (batch.buffer().len() - buffer_start) as u64;
+        let old_units = batch.base_version().slot_log(slot).bytes.div_ceil(UNIT_BYTES);
+        let grows = matches!(placement, Placement::Append) || bytes.div_ceil(UNIT_BYTES) > old_units;
+        SlotProblem::check_space(slot, batch, buffer_start, if grows { Purpose::Growth } else { Purpose::Reclaim })?;
         let change = SlotLogChange { buffer_start, last_sequence, restorable_from_ms: stats.restorable_from_ms };
         match placement {
             Placement::Append => {

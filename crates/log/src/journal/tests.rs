@@ -118,31 +118,34 @@ fn a_large_transaction_gets_a_larger_segment() {
         parts.push(&SlotChange { slot: slot(number), database: 0, sequence: 1, time_ms: 1, arguments });
     }
     append(&journal, 0, 1, 1).unwrap();
-    journal.reserve(0, parts.bytes()).unwrap();
+    journal.reserve(0, parts.bytes(), Purpose::Write).unwrap();
     journal.append_transaction(0, &parts).unwrap();
     append(&journal, 0, 1, 2).unwrap();
     let segments = journal.rotate().unwrap();
     assert_eq!(effects(&segments), [(1, 1), (1, 1), (2, 1), (3, 1), (1, 2)]);
     assert_eq!(segments[1].previous(), segments[0].number());
-    assert_eq!(journal.reserve(0, 5 << 30), Err(JournalError::TooLarge));
+    assert_eq!(journal.reserve(0, 5 << 30, Purpose::Write), Err(JournalError::TooLarge));
     assert!(journal.is_running());
 }
 
 #[test]
-fn a_lack_of_open_files_refuses_changes_until_it_ends() {
-    for error_number in [libc::EMFILE, libc::ENFILE] {
+fn a_passing_error_refuses_changes_until_it_ends() {
+    use DiskOperation::{Create, Write};
+    for (operation, error_number) in
+        [(Create, libc::EMFILE), (Create, libc::ENFILE), (Write, libc::EAGAIN), (Write, libc::EIO)]
+    {
         let disk = SimulatedDisk::new(4, FILE_BYTES);
         let journal = journal(&disk, |options| options.lanes = 1);
-        disk.plan_failure(DiskOperation::Create, 0, u64::MAX, error_number);
+        disk.plan_failure(operation, 0, u64::MAX, error_number);
         let mut sequence = 0;
-        while journal.reserve(0, 96).is_ok() {
+        while journal.reserve(0, 96, Purpose::Write).is_ok() {
             sequence += 1;
             append(&journal, 0, 1, sequence).unwrap();
             assert!(sequence < 10_000);
         }
-        assert_eq!(journal.state(), JournalState::OutOfFiles);
+        assert!(matches!(journal.state(), JournalState::Interrupted(_)));
         disk.clear_failures();
-        wait_until(|| journal.reserve(0, 96).is_ok());
+        wait_until(|| journal.reserve(0, 96, Purpose::Write).is_ok());
         append(&journal, 0, 1, sequence + 1).unwrap();
         assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
     }
@@ -154,7 +157,7 @@ fn a_full_disk_refuses_changes_until_there_is_space() {
     let journal = journal(&disk, |options| options.lanes = 1);
     disk.set_capacity(40 << 10);
     let mut sequence = 0;
-    while journal.reserve(0, 96).is_ok() {
+    while journal.reserve(0, 96, Purpose::Write).is_ok() {
         sequence += 1;
         append(&journal, 0, 1, sequence).unwrap();
         assert!(sequence < 10_000);
@@ -164,7 +167,7 @@ fn a_full_disk_refuses_changes_until_there_is_space() {
     // changes.
     disk.set_capacity(u64::MAX);
     wait_until(|| journal.is_running());
-    journal.reserve(0, 96).unwrap();
+    journal.reserve(0, 96, Purpose::Write).unwrap();
     append(&journal, 0, 1, sequence + 1).unwrap();
     assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
 }
@@ -176,9 +179,9 @@ fn a_large_change_needs_space_for_its_checkpoint_too() {
     wait_until(|| journal.core.preallocator.is_sleeping());
     let free_bytes = 96 << 10;
     disk.set_capacity(disk.total_bytes().unwrap() - disk.free_bytes().unwrap() + free_bytes);
-    assert_eq!(journal.reserve(0, 50 << 10), Err(JournalError::Full));
+    assert_eq!(journal.reserve(0, 50 << 10, Purpose::Write), Err(JournalError::Full));
     assert_eq!(disk.free_bytes().unwrap(), free_bytes);
-    wait_until(|| journal.reserve(0, 20 << 10).is_ok());
+    wait_until(|| journal.reserve(0, 20 << 10, Purpose::Write).is_ok());
 }
 
 fn used_bytes(disk: &SimulatedDisk) -> u64 {
@@ -193,7 +196,7 @@ fn journal_with_large_reservation() -> (SimulatedDisk, Arc<Journal>, u64) {
     wait_until(|| journal.core.preallocator.is_sleeping());
     disk.set_capacity(64 << 20);
     let used_before = used_bytes(&disk);
-    journal.reserve(0, 3 << 20).unwrap();
+    journal.reserve(0, 3 << 20, Purpose::Write).unwrap();
     (disk, journal, used_before)
 }
 
@@ -208,7 +211,7 @@ fn an_unused_reservation_frees_its_space() {
     disk.set_capacity(used_before + (2 << 20));
     append(&journal, 0, 1, 2).unwrap();
     assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1), (1, 2)]);
-    assert_eq!(journal.reserve(0, 3 << 20), Err(JournalError::Full));
+    assert_eq!(journal.reserve(0, 3 << 20, Purpose::Write), Err(JournalError::Full));
 }
 
 #[test]
@@ -228,14 +231,14 @@ fn the_headroom_ends_when_a_large_change_uses_it() {
     let journal = journal(&disk, |options| (options.lanes, options.segment_bytes) = (1, 1 << 20));
     wait_until(|| journal.core.preallocator.is_sleeping());
     let value = vec![b'v'; journal.core.lanes[0].0.lock().writer.available_bytes() - 150];
-    journal.reserve(0, value.len() + 64).unwrap();
+    journal.reserve(0, value.len() + 64, Purpose::Write).unwrap();
     disk.set_capacity(disk.total_bytes().unwrap() - disk.free_bytes().unwrap());
     let arguments: &[&[u8]] = &[b"SET", b"key", &value];
     journal.append(0, &SlotChange { slot: slot(1), database: 0, sequence: 1, time_ms: 1, arguments }).unwrap();
 
-    assert_eq!(journal.reserve_for_rest(0, 200), Err(JournalError::Full));
+    assert_eq!(journal.reserve(0, 200, Purpose::Rest), Err(JournalError::Full));
     disk.set_capacity(1 << 30);
-    wait_until(|| journal.reserve(0, 200).is_ok());
+    wait_until(|| journal.reserve(0, 200, Purpose::Write).is_ok());
     append(&journal, 0, 1, 2).unwrap();
 }
 
@@ -246,7 +249,7 @@ fn a_rotation_allocates_no_space_for_a_refused_change() {
     append(&journal, 0, 1, 1).unwrap();
     wait_until(|| journal.core.preallocator.is_sleeping());
     disk.set_capacity(32 << 10);
-    assert_eq!(journal.reserve_for_rest(0, 50 << 10), Err(JournalError::Full));
+    assert_eq!(journal.reserve(0, 50 << 10, Purpose::Rest), Err(JournalError::Full));
     assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1)]);
 }
 
@@ -258,9 +261,9 @@ fn an_idle_journal_accepts_changes_again_after_a_refused_one() {
         wait_until(|| journal.core.preallocator.is_sleeping());
         // The change needs a new file, because it is larger than a segment.
         disk.plan_failure(DiskOperation::Create, 0, 1, error_number);
-        assert!(journal.reserve(0, 20 << 10).is_err());
+        assert!(journal.reserve(0, 20 << 10, Purpose::Write).is_err());
         wait_until(|| journal.is_running());
-        journal.reserve(0, 20 << 10).unwrap();
+        journal.reserve(0, 20 << 10, Purpose::Write).unwrap();
     }
 }
 
@@ -307,7 +310,7 @@ fn a_failed_sync_fails_the_journal() {
     append(&journal, 0, 1, 2).unwrap();
     assert_eq!(journal.wait_until_durable(journal.ticket(), TIMEOUT), Err(JournalError::Failed));
     assert_eq!(append(&journal, 0, 1, 3), Err(JournalError::Failed));
-    assert_eq!(journal.reserve(0, 8), Err(JournalError::Failed));
+    assert_eq!(journal.reserve(0, 8, Purpose::Write), Err(JournalError::Failed));
     assert_eq!(journal.close(), Err(JournalError::Failed));
 }
 

@@ -13,6 +13,7 @@ use crate::extents::{self, Extent, UNIT_BYTES};
 use crate::manifest::SlotLog;
 use crate::record::{self, RECORD_HEADER_BYTES};
 use crate::slot_log_reader::{LogChecksum, raw_records};
+use crate::space::Purpose;
 use crate::tablespace::{Tablespace, TablespaceFileState};
 use cairn_base::key_slot::SlotId;
 
@@ -155,11 +156,12 @@ impl SlotLogBatch<'_> {
     }
 
     fn write_buffer(&mut self, growing: &mut GrowingLog) -> io::Result<()> {
-        let GrowingLog { log, buffer, .. } = growing;
+        let GrowingLog { log, buffer, old_extents, .. } = growing;
         if buffer.is_empty() {
             return Ok(());
         }
-        if !self.has_space_for(buffer.len() as u64)? {
+        let purpose = if old_extents.is_some() { Purpose::Growth } else { Purpose::Reclaim };
+        if !self.has_space_for(buffer.len() as u64, purpose)? {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let (start, end, capacity) = (log.bytes, log.bytes + buffer.len() as u64, log.capacity_bytes());

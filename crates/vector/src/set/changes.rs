@@ -45,17 +45,6 @@ impl Changes {
         Changes(Some(vec![VERSION]))
     }
 
-    /// Returns an upper bound for the changes of one `add` or `remove` of an element, without its new attributes.
-    pub fn bytes_max(set: &VectorSet, name: &[u8]) -> usize {
-        const HEAD_BYTES_MAX: usize = 64;
-        let (old, level) = (set.find(name), set.level_of(name));
-        let layers = 1 + usize::from(old.map_or(level, |old| old.level().max(level)));
-        // In each layer, a removal adds up to two links for each neighbor. An addition needs three edits for each.
-        let edits = layers * (2 * set.settings.m).min(set.len()) * (2 + 3);
-        let texts = 2 * name.len() + old.map_or(0, |old| old.attributes().len()) + set.settings.codec().code_bytes();
-        HEAD_BYTES_MAX + texts + edits * (1 + 2 * size_of::<u32>())
-    }
-
     pub fn bytes(&self) -> &[u8] {
         self.0.as_deref().unwrap_or_default()
     }
