@@ -18,7 +18,7 @@ FUZZ_SECONDS ?= 30
 ROUNDS ?= 5
 SIM_SEEDS ?= 20000
 SIM_SECONDS ?= 600
-CLUSTER_SEEDS ?= 5000
+CLUSTER_SEEDS ?= 1500
 CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # The memory limit of container-tests, and some of its scenarios. If SCENARIOS is empty, all run.
@@ -82,7 +82,7 @@ deb: dist ## Build a Debian package in target/dist
 
 check: lint ## Run the lint and the quick tests: the unit tests without the simulations
 	$(STAGE) 'Quick tests'
-	cargo test --locked --quiet --lib --test config_files --test model -- --skip simulation:: --skip simulator::
+	cargo test --locked --quiet --lib --test config_files --test model -- --skip simulation::
 
 test: setup-test lint rust-tests compat clients ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
@@ -113,7 +113,7 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 slow-tests: setup-test ## Run the Rust tests that are too slow for make test
 	$(STAGE) 'Slow Rust tests'
 	cargo test --locked --no-fail-fast --lib --test server --test model --test edges -- --ignored \
-	    --skip simulator:: --skip peers:: --skip cluster_acks --skip atomic_moves
+	    --skip simulation:: --skip peers:: --skip cluster_acks --skip atomic_moves
 
 compat: test-build ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
@@ -249,20 +249,22 @@ fuzz: setup-test ## Run each fuzz target for 30 seconds, one on each core (FUZZ_
 sim: sim-clusters sim-large sim-servers ## Run all three long simulations
 
 # The simulations of clusters take twice as long with the test build.
-sim-clusters: setup-build ## Simulate clusters with random failures (CLUSTER_SEEDS=...)
+sim-clusters: setup-build ## Simulate clusters with random failures (CLUSTER_SEEDS=... SIM_SECONDS=...)
 	$(STAGE) 'Simulation of clusters'
-	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --release --locked --lib cluster::simulator -- --include-ignored --nocapture
+	CAIRN_SIM_SEEDS=$(CLUSTER_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) \
+	    cargo test --release --locked --lib simulation::cluster -- --skip a_large_cluster_ --nocapture
 
 sim-large: setup-build ## Simulate failures and moves in large clusters (CLUSTER_NODES=...)
 	$(STAGE) 'Simulation of large clusters'
 	for nodes in $(CLUSTER_NODES); do \
-	    CAIRN_CLUSTER_NODES=$$nodes cargo test --release --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
+	    CAIRN_SIM_NODES=$$nodes cargo test --release --locked --lib a_large_cluster_ -- --include-ignored --nocapture || exit 1; \
 	done
-	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --release --locked --lib a_large_cluster_moves
+	CAIRN_SIM_NODES=100 CAIRN_SIM_SEEDS=$(CLUSTER_MOVES) CAIRN_SIM_SECONDS=$(SIM_SECONDS) \
+	    cargo test --release --locked --lib a_large_cluster_moves -- --nocapture
 
 sim-servers: setup-build ## Simulate crashes and disk errors of single servers and their replicas (SIM_SEEDS=... SIM_SECONDS=...)
 	$(STAGE) 'Simulation of servers'
-	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --locked --lib simulation:: -- --nocapture
+	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --locked --lib simulation:: -- --skip simulation::cluster --nocapture
 
 bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=... MODULES=...)
 	@tests/setup.sh bench

@@ -203,7 +203,7 @@ impl ClusterState {
     }
 
     /// Returns what an operator can do, if the shard is down because this node may lack acknowledged writes.
-    pub(super) fn advice(&self) -> Option<String> {
+    pub(crate) fn advice(&self) -> Option<String> {
         if self.has_just_started() {
             return None;
         }

@@ -50,7 +50,7 @@ impl ClusterState {
 
     /// Returns true if this primary has forgotten its promotion in a shard without `replica-acks`. Its replicas have all
     /// writes since the copy of its directory, so one of them must take over.
-    pub(super) fn awaits_successor(&self) -> bool {
+    pub(crate) fn awaits_successor(&self) -> bool {
         self.has_resumed_role && self.settings.replica_acks == 0 && self.has_slots_or_imports()
     }
 

@@ -6,8 +6,8 @@
 //! CLUSTER command ------------+                                 +--> new role, new owners of slots
 //! ```
 //! [`state::ClusterState`] is what this node knows about the cluster. Each input changes this state and produces
-//! actions. `net/links/bus` carries them out with real connections. In tests, a simulator carries them out with
-//! thousands of random failures. Client commands read an immutable [`topology::Topology`]. After a change, a new
+//! actions. `engine/cluster/actions.rs` carries them out, with real connections or in `simulation/cluster`.
+//! Client commands read an immutable [`topology::Topology`]. After a change, a new
 //! topology replaces it.
 //!
 //! The protocol is that of Redis 7 and Valkey 9, so nodes of these servers and of Cairn can be in one cluster.
@@ -44,13 +44,15 @@ mod replica_migration;
 pub mod settings;
 mod shards;
 pub mod short_heartbeat;
-#[cfg(test)]
-mod simulator;
 mod slot_claims;
 pub mod slot_history;
 pub mod state;
 pub mod step;
 mod successors;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
 pub mod topology;
 pub mod wire;
 

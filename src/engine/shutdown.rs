@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::clients::ClientHandle;
+use super::state::Engine;
 use crate::config::Config;
 use crate::config::special_values::ShutdownFlags;
 
@@ -173,6 +174,24 @@ impl Shutdown {
     pub fn end_attempt(&self, request: ShutdownRequest) {
         self.state.lock().attempt = Attempt::None;
         request.report_failure();
+    }
+}
+
+impl Engine {
+    /// Returns true if this server is a primary that has or expects replicas. Its shutdown has begun at `started_ms`.
+    pub fn expects_replicas(&self, started_ms: u64) -> bool {
+        !self.is_replica() && (self.replication.replicas.count() > 0 || self.is_waiting_for_candidate(started_ms))
+    }
+
+    /// Returns true if a replica lacks the stream up to `end`, or must sync before it can take over.
+    pub fn must_wait_for_replicas(&self, end: u64, started_ms: u64) -> bool {
+        self.replication.replicas.all().iter().any(|replica| replica.lacks(end))
+            || self.is_waiting_for_candidate(started_ms)
+    }
+
+    /// Returns true if a node of the cluster could replace this primary, but has not synced with it yet.
+    fn is_waiting_for_candidate(&self, started_ms: u64) -> bool {
+        self.cluster.read(|state| state.is_waiting_for_candidate(started_ms)) == Some(true)
     }
 }
 

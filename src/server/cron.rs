@@ -81,7 +81,7 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
 
 /// Does the periodic work of a primary: sends PING, frees an unused backlog, notes that it has replicas, and
 /// closes replicas that time out.
-fn replication_cron(engine: &Engine, config: &Config) {
+pub(crate) fn replication_cron(engine: &Engine, config: &Config) {
     let (replicas, stream, now_ms) =
         (&engine.replication.replicas, &engine.feeds.replication_stream, clock::steady_ms());
     let due_actions = || {

@@ -96,8 +96,7 @@ async fn shut_down_without_saving(engine: &Engine, service: &Arc<PersistenceServ
 /// Does the first step. Returns true if this server is a primary that has or expects replicas.
 async fn wait_for_writes_and_replicas(engine: &Arc<Engine>) -> bool {
     let (shutdown, started_ms) = (&engine.shutdown, clock::steady_ms());
-    let has_replicas = !engine.is_replica()
-        && (engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, started_ms));
+    let has_replicas = engine.expects_replicas(started_ms);
     shutdown.deadline_ms.store(started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000, Ordering::Relaxed);
     wait_for_writes(engine).await;
     if has_replicas {
@@ -115,11 +114,6 @@ fn refuse_if_unsafe(engine: &Engine, request: &ShutdownRequest) -> bool {
         engine.pause.set_shutdown(false);
     }
     is_unsafe
-}
-
-/// Returns true if a node of the cluster could replace this primary, but has not synced with it yet.
-fn is_waiting_for_candidate(engine: &Engine, started_ms: u64) -> bool {
-    engine.cluster.read(|state| state.is_waiting_for_candidate(started_ms)) == Some(true)
 }
 
 /// Returns true if `shutdown-timeout` is not over, and nothing else ends the first step.
@@ -154,16 +148,11 @@ async fn wait_for_replicas(engine: &Arc<Engine>, started_ms: u64) {
     let stream = &engine.feeds.replication_stream;
     let end = stream.end();
     stream.request_acks();
-    let lagging = || {
-        let mut replicas = engine.replication.replicas.all();
-        replicas.retain(|replica| replica.lacks(end));
-        replicas
-    };
-    while (!lagging().is_empty() || is_waiting_for_candidate(engine, started_ms)) && may_wait(engine) {
+    while engine.must_wait_for_replicas(end, started_ms) && may_wait(engine) {
         engine.start_full_syncs_now();
         tokio::time::sleep(POLL).await;
     }
-    for replica in lagging() {
+    for replica in engine.replication.replicas.all().iter().filter(|replica| replica.lacks(end)) {
         let (host, port) = replica.address();
         match replica.progress().acked_offset() {
             Some(offset) => tracing::warn!("Lagging replica {host}:{port} lacks {} bytes.", end.saturating_sub(offset)),

@@ -1,10 +1,13 @@
-//! Tests of replication with two or three real servers on one thread. The simulation owns their disks and their network.
+//! Runs real servers on one thread. The simulation owns their disks, their network and their clocks.
 //!
 //! ```text
 //! client --> Connection --> Engine --> log, stored stream --> SimulatedDisk
 //!                             |
 //!                             +--> Connection --> Link: bytes on their way --> Connection of the replica --> Engine ...
 //! ```
+//! Two worlds drive these servers. `cluster/` runs whole clusters in virtual time, and has its own list of checks.
+//! `world.rs` runs two or three servers without a cluster, step by step, and the rest of this comment describes it.
+//!
 //! A step lets a client write, read or block, delivers some bytes, breaks a link, stops or crashes a server, starts it,
 //! pauses it, or changes its role. A crash is a kill or a power failure. It can happen at each change of a file, and
 //! before each poll of a connection. A pause or a new role can also begin in the middle of a request, an expiry cycle or
@@ -34,9 +37,11 @@
 
 mod checks;
 mod clients;
+mod cluster;
 mod network;
 mod observation;
 mod primary_link;
+mod run_log;
 mod scenarios;
 mod server;
 mod stream_checks;

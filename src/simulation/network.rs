@@ -22,6 +22,28 @@ pub fn machine_at(port: u16) -> MachineId {
     usize::from(port - FIRST_PORT)
 }
 
+/// Why a server connects to another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The link of a replica, or the copy for its rewind.
+    Stream,
+    /// The ack socket of a replica.
+    Acknowledgements,
+    /// The connection of an atomic move.
+    Move,
+    /// A question about stray keys.
+    Question,
+    Command,
+}
+
+/// A connection that waits until another server accepts it.
+pub struct Dial {
+    pub host: String,
+    pub port: u16,
+    pub purpose: Purpose,
+    pub endpoint: Endpoint,
+}
+
 /// The simulation's end of a socket. Clones share it.
 #[derive(Clone)]
 pub struct Endpoint(Rc<RefCell<EndpointState>>);
@@ -32,6 +54,8 @@ struct EndpointState {
     output: Vec<u8>,
     /// True if no more bytes follow `output`.
     has_ended: bool,
+    /// True while the bytes of the server stay in its socket.
+    is_stalled: bool,
 }
 
 impl Endpoint {
@@ -39,14 +63,27 @@ impl Endpoint {
     pub fn new() -> (Endpoint, UnixStream) {
         let (socket, other) = UnixStream::pair().expect("a socket pair");
         socket.set_nonblocking(true).and(other.set_nonblocking(true)).expect("a socket");
-        (Endpoint(Rc::new(RefCell::new(EndpointState { socket, output: Vec::new(), has_ended: false }))), other)
+        (
+            Endpoint(Rc::new(RefCell::new(EndpointState {
+                socket,
+                output: Vec::new(),
+                has_ended: false,
+                is_stalled: false,
+            }))),
+            other,
+        )
     }
 
     /// Moves the bytes that the server has sent to the network.
     pub fn collect(&self) {
-        let EndpointState { socket, output, has_ended } = &mut *self.0.borrow_mut();
+        let EndpointState { socket, output, has_ended, is_stalled: false } = &mut *self.0.borrow_mut() else { return };
         *has_ended =
             *has_ended || !socket.read_to_end(output).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    }
+
+    /// Leaves the bytes of the server in its socket, or stops this. Returns true if this is a change.
+    pub fn set_stalled(&self, is_stalled: bool) -> bool {
+        std::mem::replace(&mut self.0.borrow_mut().is_stalled, is_stalled) != is_stalled
     }
 
     /// Ignores all further bytes, because the server has ended.
@@ -60,6 +97,10 @@ impl Endpoint {
 
     pub fn output(&self) -> Vec<u8> {
         self.0.borrow().output.clone()
+    }
+
+    pub fn take_output(&self) -> Vec<u8> {
+        std::mem::take(&mut self.0.borrow_mut().output)
     }
 
     /// Gives bytes to the server. Returns how many it has taken. If it has closed its socket, they are lost.

@@ -2,6 +2,7 @@
 
 use super::{volatile, writes};
 use crate::base::digest::Digest;
+use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
 use crate::persistence::simulation::visit_digests;
 use crate::replication::history::History;
@@ -21,8 +22,13 @@ pub struct Observation {
 
 impl Observation {
     pub fn of(engine: &Engine) -> Observation {
+        Observation::of_slots(engine, writes::slots())
+    }
+
+    /// `slots` must contain all slots with keys.
+    pub fn of_slots(engine: &Engine, slots: impl Iterator<Item = SlotId>) -> Observation {
         let (mut all_keys, mut marked_keys) = (Digest::default(), Digest::default());
-        for slot in writes::slots() {
+        for slot in slots {
             visit_digests(engine, slot, |db, digest| {
                 all_keys.combine(digest);
                 if db != volatile::DATABASE {

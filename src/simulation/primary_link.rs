@@ -1,36 +1,42 @@
-//! The input and output of a replica's attempt to sync. It takes the place of `net/replication/primary.rs`, which has TCP
+//! The input and output of a replica's link. It takes the place of `net/replication/primary.rs`, which has TCP
 //! sockets, blocking reads and timeouts. All decisions are calls of the real code.
 
 use std::io::Write;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
-use super::network::Endpoint;
-use super::server::ServerState;
-use crate::engine::clients::ClientKind;
+use super::network::Purpose;
+use super::server::{ServerState, Socket, as_tcp};
+use crate::base::clock;
+use crate::cluster::ClusterState;
+use crate::engine::clients::{ClientHandle, ClientKind, flag};
 use crate::log::disk::unnamed_file;
 use crate::log::storage::UNLIMITED_BYTES;
 use crate::net::connection::Connection;
+use crate::net::socket::AcceptedSocket;
 use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::persistence::service::SyncOffer;
+use crate::replication::ack_socket::{Offer, OfferResult};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::incoming_sync::IncomingSync;
 use crate::replication::link_error::LinkError;
+use crate::replication::link_to_primary::PrimaryAddress;
+use crate::replication::primary::has_timed_out;
 use crate::replication::psync::Exactness;
 use crate::replication::replica::{CopyAction, HandshakeAction};
 use crate::replication::rewind::{Rewind, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame};
 
-type Socket = BufReader<UnixStream>;
+/// Time between two attempts to connect, and between two acknowledgements.
+const PERIOD_MS: u64 = 1000;
+/// Time between two checks if a replica that waits may connect again.
+const RESUME_MS: u64 = 100;
 
 /// The events in the attempts of a server since the simulation took the previous report.
 #[derive(Default)]
 pub struct LinkReport {
-    /// Sockets that wait for their primary to accept them, each with its port.
-    pub new_connections: Vec<(u16, Endpoint)>,
     /// The history of this server when the primary has offered a full sync.
     pub offered_full_sync: Option<History>,
     pub has_loaded_full_sync: bool,
@@ -40,29 +46,39 @@ pub struct LinkReport {
 
 struct Attempt<'s> {
     server: &'s Rc<ServerState>,
-    port: u16,
+    primary: PrimaryAddress,
     generation: u64,
 }
 
 /// Runs one attempt, until the server has a link or a new role, or until the attempt fails.
 pub async fn attempt(server: &Rc<ServerState>) {
-    let (engine, role) = (&server.engine, &server.engine.replication.role);
-    let target = role.link_target();
-    let Some(primary) = target.primary else { return };
-    let attempt = Attempt { server, port: primary.port, generation: target.generation };
-    let outdated = async {
-        while role.is_current(target.generation) {
-            role.wait_for_change().await;
+    if let Some(attempt) = Attempt::new(server) {
+        attempt.unless_outdated(attempt.connect_and_sync()).await;
+    }
+}
+
+/// Connects to each primary of this server, acknowledges its stream, and connects again after a failure.
+pub async fn keep_link(server: Rc<ServerState>) {
+    let engine = &server.engine;
+    loop {
+        let Some(attempt) = Attempt::new(&server) else {
+            engine.replication.role.wait_for_change().await;
+            continue;
+        };
+        let next_attempt = server.sleep(PERIOD_MS);
+        attempt.unless_outdated(attempt.connect_and_sync()).await;
+        tokio::select! {
+            biased;
+            () = attempt.send_acks() => {}
+            () = attempt.keep_ack_socket() => attempt.send_acks().await,
         }
-    };
-    tokio::select! {
-        biased;
-        () = outdated => {}
-        linked = attempt.run() => if let Err(error) = linked {
-            let is_refused = matches!(error, LinkError::Load(_)) && role.is_current(target.generation);
-            assert!(!is_refused, "a valid full sync is refused: {error}");
-            tracing::warn!("{}", engine.fail_attempt(target.generation, &error, UNLIMITED_BYTES));
-        }
+        let ready = async {
+            next_attempt.await;
+            while !engine.may_connect(|| UNLIMITED_BYTES) {
+                server.sleep(RESUME_MS).await;
+            }
+        };
+        attempt.unless_outdated(ready).await;
     }
 }
 
@@ -103,17 +119,89 @@ async fn read_copy(socket: &mut Socket, rewind: &Rewind) -> Result<Vec<u8>, Link
     Ok(bytes)
 }
 
-impl Attempt<'_> {
-    fn connect(&self) -> Socket {
-        let (endpoint, socket) = self.server.new_socket();
-        self.server.link_report.borrow_mut().new_connections.push((self.port, endpoint));
-        BufReader::new(UnixStream::from_std(socket).expect("a socket"))
+impl<'s> Attempt<'s> {
+    fn new(server: &'s Rc<ServerState>) -> Option<Attempt<'s>> {
+        let target = server.engine.replication.role.link_target();
+        Some(Attempt { server, primary: target.primary?, generation: target.generation })
+    }
+
+    fn connect(&self, purpose: Purpose) -> Socket {
+        self.server.dial(&self.primary.host, self.primary.port, purpose)
+    }
+
+    /// Runs `work` until the server gets a new role.
+    async fn unless_outdated(&self, work: impl Future<Output = ()>) {
+        let role = &self.server.engine.replication.role;
+        let outdated = async {
+            while role.is_current(self.generation) {
+                role.wait_for_change().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = outdated => {}
+            () = work => {}
+        }
+    }
+
+    async fn connect_and_sync(&self) {
+        let (engine, Err(error)) = (&self.server.engine, self.run().await) else { return };
+        let is_refused = matches!(error, LinkError::Load(_)) && engine.replication.role.is_current(self.generation);
+        assert!(!is_refused, "a valid full sync is refused: {error}");
+        tracing::warn!("{}", engine.fail_attempt(self.generation, &error, UNLIMITED_BYTES));
+    }
+
+    /// Sends acknowledgements until the link is closed.
+    async fn send_acks(&self) {
+        let engine = &self.server.engine;
+        while let Some(link) = engine.replication.role.link() {
+            let silent_ms = clock::steady_ms().saturating_sub(link.last_active_ms.load(Ordering::Relaxed));
+            if has_timed_out(silent_ms, &engine.config.load()) {
+                link.kill();
+            }
+            tokio::select! {
+                biased;
+                () = engine.replication.role.wait_for_change() => {}
+                () = self.server.sleep(PERIOD_MS) => {}
+            }
+            self.server.acknowledge();
+        }
+    }
+
+    /// Offers a new ack socket until the primary accepts one, and again if an acknowledgement cannot be sent.
+    async fn keep_ack_socket(&self) {
+        let (Some(link), mut is_needed) = (self.server.engine.replication.role.link(), true) else { return };
+        loop {
+            if is_needed || link.has_flag(flag::ACK_FAILED) {
+                link.set_flag(flag::ACK_FAILED, false);
+                match self.offer_ack_socket(&link).await {
+                    Ok(OfferResult::Unsupported) => return,
+                    Ok(OfferResult::UnknownLink) => return link.kill(),
+                    result => is_needed = result.is_err(),
+                }
+            }
+            self.server.sleep(PERIOD_MS).await;
+        }
+    }
+
+    async fn offer_ack_socket(&self, link: &ClientHandle) -> Result<OfferResult, LinkError> {
+        let Some((mut offer, commands)) = Offer::start(&self.server.engine.replica_info()) else {
+            return Ok(OfferResult::Unsupported);
+        };
+        let mut socket = self.connect(Purpose::Acknowledgements);
+        send(&mut socket, &commands).await?;
+        let result = offer.handle_line(&read_line(&mut socket).await?)?.expect("no password is needed");
+        if result == OfferResult::Accepted {
+            let socket = as_tcp(socket.into_inner().into_std().expect("a socket"));
+            link.send_request(|requests| requests.ack_socket = Some(socket));
+        }
+        Ok(result)
     }
 
     async fn run(&self) -> Result<(), LinkError> {
         let ServerState { engine, service, link_report, .. } = &**self.server;
         engine.replication.role.begin_attempt(self.generation);
-        let mut socket = self.connect();
+        let mut socket = self.connect(Purpose::Stream);
         let (mut handshake, mut commands) = engine.begin_handshake(self.generation);
         loop {
             send(&mut socket, &commands).await?;
@@ -147,6 +235,11 @@ impl Attempt<'_> {
         let handle = self.server.new_handle(&socket);
         handle.become_link(ClientKind::Primary);
         if self.server.engine.attach_link(self.generation, &handle) {
+            // Only a node of a cluster needs an ack socket.
+            let socket = match self.server.engine.administer_cluster(ClusterState::on_synced) {
+                Some(()) => AcceptedSocket::Tcp(as_tcp(socket)),
+                None => AcceptedSocket::Unix(socket),
+            };
             let new = |socket, handle, worker: &_| Connection::for_primary(socket, handle, worker, first_bytes);
             self.server.serve(socket, handle, new);
             self.server.acknowledge();
@@ -219,7 +312,7 @@ impl Attempt<'_> {
 
     /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
     async fn request_copy(&self, plan: &RewindPlan) -> Result<(Socket, History, StreamPoint), LinkError> {
-        let mut socket = self.connect();
+        let mut socket = self.connect(Purpose::Stream);
         let (mut handshake, mut commands) = self.server.engine.begin_copy_handshake(plan);
         loop {
             send(&mut socket, &commands).await?;

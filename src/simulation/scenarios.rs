@@ -1,20 +1,17 @@
 //! The tests: one script with a crash at each event, and random steps.
 
-use std::io::{self, Write};
-use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
-
-use parking_lot::Mutex;
+use std::sync::OnceLock;
 
 use super::network::MachineId;
+use super::run_log::RunLog;
 use super::volatile::{LIFETIME_MS_MAX, RequestKind};
 use super::world::{Durability, Form, Interruption, Step, Work, World};
 use super::writes::{REGISTERS, WriteKind};
 use crate::base::memory;
 use crate::base::random::Rng;
 use crate::persistence::simulation::host::Crash;
-use crate::persistence::simulation::seeds::{run_seeds, selected_seed};
+use crate::persistence::simulation::seeds::run_seeds;
 
 /// Numbers of seeds in a normal test run.
 const SCRIPT_SEEDS: u64 = 4;
@@ -79,31 +76,10 @@ const SCRIPT: &[Step] = {
     ]
 };
 
-/// The steps and the server logs of a run. They are printed if the run fails, or if it is the only one.
-#[derive(Clone, Default)]
-struct RunLog(Arc<Mutex<Vec<u8>>>);
-
-impl Write for RunLog {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 fn with_log<R>(run: impl FnOnce() -> R) -> R {
-    let log = RunLog::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().without_time().with_target(false).with_writer(move || writer.clone());
+    let _log = RunLog::begin();
     // A job frees old data sets itself. No lazyfree thread runs in the tests.
-    let job = || tracing::subscriber::with_default(subscriber.finish(), || memory::run_job(run));
-    let outcome = panic::catch_unwind(AssertUnwindSafe(job));
-    if outcome.is_err() || selected_seed().is_some() {
-        eprint!("{}", String::from_utf8_lossy(&log.0.lock()));
-    }
-    outcome.unwrap_or_else(|panic| panic::resume_unwind(panic))
+    memory::run_job(run)
 }
 
 /// Runs the script. After a crash, all servers start again before the next step.

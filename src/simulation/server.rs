@@ -5,17 +5,22 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
-use std::os::fd::AsRawFd;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
+use socket2::SockRef;
+use tokio::io::BufReader;
 use tokio::runtime::{Builder, LocalRuntime};
 
-use super::network::{Endpoint, HOST};
+use super::network::{Dial, Endpoint, HOST, Purpose};
 use super::observation::Observation;
 use super::primary_link::{self, LinkReport};
 use crate::base::clock;
@@ -36,10 +41,32 @@ use crate::net::worker::WorkerShared;
 use crate::persistence::PersistenceService;
 use crate::persistence::simulation::host::Host;
 use crate::persistence::simulation::run_full_sync;
+use crate::tls::{BlockingStream, Stream};
 
 const WORKERS: usize = 2;
 /// The runtime is idle after this many turns without a poll. The first turn may only detect new input.
 const IDLE_TURNS: usize = 2;
+
+/// Size of the send buffer for another node of a cluster. A single large value can fill it.
+const NODE_BUFFER_BYTES: usize = 8 << 10;
+
+/// A connection that a server has opened.
+pub type Socket = BufReader<tokio::net::UnixStream>;
+
+/// Wakes a task, and notes that its server has work.
+struct TaskWaker(Waker, Arc<AtomicBool>);
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        self.1.store(true, Ordering::Relaxed);
+        self.0.wake_by_ref();
+    }
+}
+
+/// Returns a socket as a TCP socket, because only these can become ack sockets. Setting an option of TCP fails.
+pub fn as_tcp(socket: UnixStream) -> BlockingStream {
+    Stream::plain(OwnedFd::from(socket).into())
+}
 
 pub struct Server {
     runtime: LocalRuntime,
@@ -53,6 +80,12 @@ pub struct ServerState {
     pub engine: Arc<Engine>,
     pub service: Arc<PersistenceService>,
     pub link_report: RefCell<LinkReport>,
+    /// The new connections to other servers. The simulation takes them.
+    pub dials: RefCell<Vec<Dial>>,
+    /// The tasks that sleep, by the end of their sleep.
+    alarms: RefCell<BTreeMap<u64, Vec<Waker>>>,
+    /// True if a task was woken or has got input since the last run.
+    is_woken: Arc<AtomicBool>,
     /// The state of the server directly after an interruption. The simulation takes it.
     pub after_interruption: Cell<Option<Observation>>,
     lookup: Arc<CommandLookup>,
@@ -66,8 +99,8 @@ pub struct ServerState {
 }
 
 impl Server {
-    /// Starts a server with the data directory of `host`.
-    pub fn start(host: &Rc<Host>, config: Config) -> Server {
+    /// Starts a server with the data directory of `host`. `prepare` runs before the data set is loaded.
+    pub fn start(host: &Rc<Host>, config: Config, prepare: impl FnOnce(&Engine)) -> Server {
         let primary = config.replicaof.clone();
         let hasher = KeyHasher::from_seed(u64::from(config.port), 2);
         let engine = Arc::new(Engine::new(LiveConfig::new(config, None), WORKERS, registry::count(), hasher));
@@ -75,6 +108,7 @@ impl Server {
             let _exclusive_guard = engine.global_lock.lock_exclusive();
             engine.become_replica_of(primary.into());
         }
+        prepare(&engine);
         engine.run_no_index_jobs();
         engine.persistence.begin_loading(0);
         let loaded = host.enter(|| PersistenceService::load(&engine, host.path()));
@@ -90,6 +124,9 @@ impl Server {
             engine,
             service,
             link_report: RefCell::default(),
+            dials: RefCell::default(),
+            alarms: RefCell::default(),
+            is_woken: Arc::default(),
             after_interruption: Cell::new(None),
             lookup,
             is_connecting: Cell::new(false),
@@ -108,6 +145,11 @@ impl Server {
     /// Runs the tasks and writes the full syncs, until all of them wait for input.
     pub fn run(&self) {
         let ServerState { host, engine, poll_count, panic, .. } = &*self.state;
+        while let Some(alarm) =
+            self.state.alarms.borrow_mut().first_entry().filter(|it| *it.key() <= clock::steady_ms())
+        {
+            alarm.remove().into_iter().for_each(Waker::wake);
+        }
         let work = async {
             let mut idle_turns = 0;
             while idle_turns < IDLE_TURNS && host.last_crash().is_none() {
@@ -124,16 +166,51 @@ impl Server {
         if let Some(panic) = panic.take() {
             panic::resume_unwind(panic);
         }
+        self.state.is_woken.store(false, Ordering::Relaxed);
         self.state.collect_output();
+    }
+
+    /// Returns true if [`Server::run`] can make progress. Input counts only after [`Server::notice_input`].
+    pub fn has_work(&self) -> bool {
+        self.state.is_woken.load(Ordering::Relaxed)
+            || self.next_alarm_ms().is_some_and(|at_ms| at_ms <= clock::steady_ms())
+    }
+
+    pub fn notice_input(&self) {
+        self.state.is_woken.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the time at which the next [`ServerState::sleep`] ends.
+    pub fn next_alarm_ms(&self) -> Option<u64> {
+        self.state.alarms.borrow().keys().next().copied()
+    }
+
+    /// Starts a task. It runs in the next [`Server::run`].
+    pub fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Rc<ServerState>) -> F) {
+        let _entered = self.runtime.enter();
+        self.state.spawn(task(self.state.clone()));
     }
 
     /// Accepts a connection. Returns its other end and its client id.
     pub fn accept(&self) -> (Endpoint, u64) {
+        self.accept_as(AcceptedSocket::Unix)
+    }
+
+    /// Accepts a connection of another node of the cluster. Returns its other end.
+    pub fn accept_node(&self) -> Endpoint {
+        let convert = |socket: UnixStream| {
+            SockRef::from(&socket).set_send_buffer_size(NODE_BUFFER_BYTES).expect("a socket");
+            AcceptedSocket::Tcp(as_tcp(socket))
+        };
+        self.accept_as(convert).0
+    }
+
+    fn accept_as(&self, convert: fn(UnixStream) -> AcceptedSocket) -> (Endpoint, u64) {
         let (state, _entered) = (&self.state, self.runtime.enter());
         let (endpoint, socket) = state.new_socket();
         let handle = state.new_handle(&socket);
         let id = handle.id;
-        state.serve(socket, handle, |socket, handle, worker| {
+        state.serve(convert(socket), handle, |socket, handle, worker| {
             Connection::new(socket, handle, worker, &state.engine.users, None)
         });
         (endpoint, id)
@@ -223,7 +300,7 @@ impl Server {
     }
 
     pub fn sync_log(&self) {
-        self.state.service.current_log().expect("a log").journal.sync().expect("the disk has no faults");
+        self.state.sync_log();
     }
 
     /// Closes the log, as SHUTDOWN NOSAVE NOW does.
@@ -240,7 +317,45 @@ impl Drop for Server {
 }
 
 impl ServerState {
-    pub fn new_socket(&self) -> (Endpoint, UnixStream) {
+    /// Opens a connection to another server.
+    pub fn dial(&self, host: &str, port: u16, purpose: Purpose) -> Socket {
+        let (endpoint, socket) = self.new_socket();
+        self.dials.borrow_mut().push(Dial { host: host.to_owned(), port, purpose, endpoint });
+        BufReader::new(tokio::net::UnixStream::from_std(socket).expect("a socket"))
+    }
+
+    /// Waits on the simulated clock. The time begins with this call.
+    pub fn sleep(&self, duration_ms: u64) -> impl Future<Output = ()> {
+        let end_ms = clock::steady_ms() + duration_ms;
+        poll_fn(move |cx| {
+            if clock::steady_ms() >= end_ms {
+                return Poll::Ready(());
+            }
+            self.alarms.borrow_mut().entry(end_ms).or_default().push(cx.waker().clone());
+            Poll::Pending
+        })
+    }
+
+    /// Runs `work` for at most `limit_ms`.
+    pub async fn within<R>(&self, limit_ms: u64, work: impl Future<Output = io::Result<R>>) -> io::Result<R> {
+        tokio::select! {
+            biased;
+            result = work => result,
+            () = self.sleep(limit_ms) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Runs `work` on a worker. No connection may be running.
+    pub fn with_executor<R>(&self, work: impl FnOnce(&mut Executor) -> R) -> R {
+        work(&mut self.workers[0].borrow_mut().executor)
+    }
+
+    /// Makes the log durable, if there is one.
+    pub fn sync_log(&self) {
+        self.service.current_log().inspect(|log| log.journal.sync().expect("the disk has no faults"));
+    }
+
+    fn new_socket(&self) -> (Endpoint, UnixStream) {
         let (endpoint, socket) = Endpoint::new();
         self.endpoints.borrow_mut().push(endpoint.clone());
         (endpoint, socket)
@@ -256,11 +371,11 @@ impl ServerState {
     /// Starts the task of a connection.
     pub fn serve(
         self: &Rc<Self>,
-        socket: UnixStream,
+        socket: AcceptedSocket,
         handle: Arc<ClientHandle>,
         new: impl FnOnce(ClientSocket, Arc<ClientHandle>, &Rc<RefCell<WorkerShared>>) -> Connection,
     ) {
-        let socket = AcceptedSocket::Unix(socket).into_client_socket().expect("a socket");
+        let socket = socket.into_client_socket().expect("a socket");
         let (engine, connection) = (self.engine.clone(), new(socket, handle.clone(), &self.workers[handle.worker]));
         engine.clients.add(handle.clone());
         self.spawn(async move {
@@ -277,13 +392,17 @@ impl ServerState {
     }
 
     fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
-        let (state, mut task) = (self.clone(), Box::pin(task));
+        let (state, mut task, mut waker) = (self.clone(), Box::pin(task), None);
+        self.is_woken.store(true, Ordering::Relaxed);
         tokio::task::spawn_local(poll_fn(move |cx| {
             state.host.count_event();
             if state.host.last_crash().is_some() {
                 return Poll::Pending;
             }
             state.poll_count.set(state.poll_count.get() + 1);
+            let waker =
+                waker.get_or_insert_with(|| Arc::new(TaskWaker(cx.waker().clone(), state.is_woken.clone())).into());
+            let cx = &mut Context::from_waker(waker);
             let polled = panic::catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx)));
             state.collect_output();
             polled.unwrap_or_else(|panic| {

@@ -40,7 +40,7 @@ impl StreamChecks {
         }
     }
 
-    fn check_position(&mut self, machine: MachineId, seen: &Observation) {
+    pub fn check_position(&mut self, machine: MachineId, seen: &Observation) {
         let Some(history) = &seen.history else { return };
         let offset = history.end.offset;
         // An earlier id names the same position, up to the offset at which it has ended.

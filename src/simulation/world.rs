@@ -17,7 +17,7 @@ pub use self::interruptions::{Interruption, Work};
 pub use self::roles::Form;
 use super::checks::Checks;
 use super::clients::{self, Clients};
-use super::network::{Link, MachineId, machine_at};
+use super::network::{Dial, Link, MachineId, machine_at};
 use super::observation::Observation;
 use super::server::Server;
 use super::volatile::{self, LIFETIME_MS_MAX, RequestKind};
@@ -277,7 +277,7 @@ impl World {
         self.checks.add_write(id, &seen);
         self.take_replies();
         let Machine { host, server: Some(server), online_replicas, .. } = &mut self.machines[id] else { return };
-        let report = server.state.link_report.take();
+        let (report, dials) = (server.state.link_report.take(), server.state.dials.take());
         self.checks.sync_reasons.failed_rewinds += report.failed_rewinds;
         self.coverage.rewinds += report.rewinds;
         self.coverage.full_syncs += u64::from(report.has_loaded_full_sync);
@@ -298,7 +298,7 @@ impl World {
         let online = replicas.iter().filter(|replica| replica.progress().is_online());
         *online_replicas = online.map(|replica| replica.client.id).collect();
         self.note_role(id);
-        for (port, replica_end) in report.new_connections {
+        for Dial { port, endpoint: replica_end, .. } in dials {
             let primary = machine_at(port);
             match self.server(primary).map(Server::accept) {
                 Some((primary_end, client_id)) => {

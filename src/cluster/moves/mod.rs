@@ -220,7 +220,7 @@ impl ClusterState {
 
     /// Returns true if this node must not serve a slot that it owns.
     #[cfg(test)]
-    pub(super) fn holds_slot(&self, slot: SlotId) -> bool {
+    pub fn holds_slot(&self, slot: SlotId) -> bool {
         self.moves.running.iter().any(|one| one.phase.holds_slots() && one.slots.contains(slot))
     }
 

@@ -125,7 +125,7 @@ impl ClusterState {
     }
 
     /// Returns true if this node, or the primary of this replica, imports slots as one piece.
-    pub(in crate::cluster) fn has_atomic_import(&self) -> bool {
+    pub(crate) fn has_atomic_import(&self) -> bool {
         self.moves.running.iter().any(|one| one.record_kind() == Some(RecordKind::Import))
     }
 

@@ -55,10 +55,14 @@ struct HostState {
 }
 
 /// The data directory after a crash.
-struct Image {
+pub(crate) struct Image {
     crash: Crash,
     directories: Vec<(OsString, SimulatedDisk)>,
     files: Vec<(OsString, Vec<u8>)>,
+}
+
+impl Image {
+    pub(crate) const EMPTY: Image = Image { crash: Crash::Kill, directories: Vec::new(), files: Vec::new() };
 }
 
 /// Returns the disk for the directory of a log, if this thread has entered a host.
@@ -151,10 +155,15 @@ impl Host {
 
     /// Crashes now, unless the host has crashed already.
     pub(crate) fn crash(&self, crash: Crash) {
-        let state = &mut *self.state.borrow_mut();
-        if state.image.is_some() {
-            return;
+        if self.last_crash().is_none() {
+            let image = self.image(crash);
+            self.state.borrow_mut().image = Some(image);
         }
+    }
+
+    /// Returns the data directory as it would be after a crash now.
+    pub(crate) fn image(&self, crash: Crash) -> Image {
+        let state = &mut *self.state.borrow_mut();
         let mut paths: Vec<PathBuf> =
             fs::read_dir(&self.path).expect("a directory").map(|entry| entry.expect("an entry").path()).collect();
         paths.sort();
@@ -170,7 +179,14 @@ impl Host {
                 }
             }
         }
-        state.image = Some(image);
+        image
+    }
+
+    /// Replaces the data directory by a copy of an image. The server must have ended.
+    pub(crate) fn restore(&self, image: &Image) {
+        let directories = image.directories.iter().map(|(name, disk)| (name.clone(), disk.after_kill())).collect();
+        self.state.borrow_mut().image = Some(Image { crash: Crash::Kill, directories, files: image.files.clone() });
+        self.recover();
     }
 
     /// Replaces the data directory by the image of the crash. The server must have ended.

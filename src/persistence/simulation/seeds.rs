@@ -22,14 +22,41 @@ pub(crate) fn selected_seed() -> Option<u64> {
     env_number("CAIRN_SIM_SEED")
 }
 
+/// Returns the number of seeds that the variable selects.
+pub(crate) fn seed_count(default_count: u64) -> u64 {
+    env_number("CAIRN_SIM_SEEDS").unwrap_or(default_count)
+}
+
+/// A new directory, if possible in memory. Dropping this value removes it.
+pub(crate) struct ScratchDirectory(PathBuf);
+
+impl ScratchDirectory {
+    pub(crate) fn new(name: &str) -> ScratchDirectory {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let parent = Some(PathBuf::from(MEMORY_DIRECTORY)).filter(|path| directory::is_writable(path));
+        let name = format!("cairn-{name}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let path = parent.unwrap_or_else(std::env::temp_dir).join(name);
+        fs::create_dir_all(&path).expect("a directory");
+        ScratchDirectory(path)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ScratchDirectory {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).expect("a directory");
+    }
+}
+
 /// Calls `run` with each seed and a directory. Uses the first `default_count` seeds, unless a variable selects others.
-/// `name` must differ for each test.
 pub(crate) fn run_seeds(name: &str, default_count: u64, run: impl Fn(u64, &Path) + Sync) {
-    let parent = Some(PathBuf::from(MEMORY_DIRECTORY)).filter(|path| directory::is_writable(path));
-    let root = parent.unwrap_or_else(std::env::temp_dir).join(format!("cairn-{name}-{}", std::process::id()));
+    let root = ScratchDirectory::new(name);
     let seeds = match selected_seed() {
         Some(seed) => seed..seed + 1,
-        None => 0..env_number("CAIRN_SIM_SEEDS").unwrap_or(default_count),
+        None => 0..seed_count(default_count),
     };
     let (began, seconds_max) = (clock::ticks(), env_number("CAIRN_SIM_SECONDS").unwrap_or(u64::MAX));
     let is_over = || clock::ticks().nanos_since(began) / 1_000_000_000 >= seconds_max;
@@ -39,7 +66,7 @@ pub(crate) fn run_seeds(name: &str, default_count: u64, run: impl Fn(u64, &Path)
     let threads = 2 * thread::available_parallelism().map_or(2, usize::from);
     thread::scope(|scope| {
         for thread in 0..threads {
-            let directory = root.join(thread.to_string());
+            let directory = root.path().join(thread.to_string());
             fs::create_dir_all(&directory).expect("a directory");
             let (next, done, failed, seeds, run) = (&next, &done, &failed, &seeds, &run);
             scope.spawn(move || {
@@ -57,7 +84,6 @@ pub(crate) fn run_seeds(name: &str, default_count: u64, run: impl Fn(u64, &Path)
             });
         }
     });
-    fs::remove_dir_all(&root).expect("a directory");
     println!("{name}: {} seeds", done.into_inner());
     assert_eq!(failed.into_inner(), 0, "see the seeds above");
 }

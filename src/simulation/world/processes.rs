@@ -92,7 +92,7 @@ impl World {
         let replicaof = upstream.map(|upstream| (HOST.to_owned(), port_of(upstream)));
         self.checks.sync_reasons.new_ids += u64::from(upstream.is_none());
         let config = Config { port: port_of(id), replicaof, ..self.config.clone() };
-        let server = tracing::info_span!("machine", id).in_scope(|| Server::start(host, config));
+        let server = tracing::info_span!("machine", id).in_scope(|| Server::start(host, config, |_| ()));
         if let Some(crash) = host.last_crash() {
             drop(server);
             return self.after_crash(id, crash);

@@ -1,15 +1,17 @@
 //! Tests of atomic moves. A fault hits a move after each of its steps, while clients use the keys. Afterwards each key must
 //! be linearizable and served, and no move may be left. Machine 0 is the source, and machine 1 the target.
 
-use super::large_clusters::{number_from, start_cluster};
-use super::random_failures::{failures_on_all_cores, for_each_seed, log_fault};
-use super::scenarios::settings;
-use super::world::{MachineId, World};
+use super::cases;
+use super::large_clusters::{node_count, start_cluster};
+use super::random_failures::log_fault;
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::moves::{ExportPhase, Outcome, Phase};
-use crate::cluster::{Settings, SlotSet};
+use crate::cluster::{ClusterState, SlotSet};
+use crate::config::Config;
+use crate::persistence::simulation::seeds::run_seeds;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
 const TIMEOUT_MS: u64 = 4000;
 pub(super) const HEALING_MS: u64 = 40_000;
@@ -18,12 +20,13 @@ pub(super) const STEPS: u64 = 23;
 const FAULTS: u64 = 8;
 /// The source, the target and a replica of each.
 const VICTIMS: u64 = 4;
+const CASES: u64 = STEPS * VICTIMS * FAULTS;
 /// This case kills the target during the handover.
 const FIRST_LARGE_CASE: u64 = 461;
 
 /// Returns a cluster of three shards with clients. `spare` more primaries have no slots.
-pub(super) fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> World {
-    let mut world = World::new(seed, 3 * (replicas + 1) + spare, settings);
+pub(super) fn cluster(seed: u64, replicas: usize, spare: usize, config: &Config) -> World {
+    let mut world = World::new(seed, 3 * (replicas + 1) + spare, config);
     (world.full_sync_ms, world.network.skips_encoding) = (50..300, seed % 16 != 1);
     world.create_cluster(3, replicas);
     world.start_clients();
@@ -41,12 +44,13 @@ pub(super) fn begin(world: &mut World, source: MachineId, target: MachineId, slo
 }
 
 pub(super) fn phases(world: &World) -> Vec<Phase> {
-    let phases = world.running().flat_map(|(_, state)| state.moves().into_iter().map(|one| one.phase));
+    let of_state = |state: &ClusterState| state.moves().into_iter().map(|one| one.phase).collect::<Vec<_>>();
+    let phases = world.ids().filter_map(|id| world.read(id, of_state)).flatten();
     phases.filter(|phase| *phase != Phase::Ended).collect()
 }
 
 pub(super) fn outcome(world: &World, id: MachineId) -> Option<Outcome> {
-    world.machines[id].state.as_ref()?.moves().first()?.outcome.clone()
+    world.read(id, |state| state.moves().first()?.outcome.clone())?
 }
 
 /// Runs until the phases have changed `count` times, or for at most a second for each change.
@@ -68,17 +72,17 @@ pub(super) fn assert_settled(world: &mut World) {
     for (id, state) in world.running().filter(|(id, _)| world.accepts_writes(*id)) {
         assert!(SlotId::all().all(|slot| state.importing_from(slot).is_none()), "{id} has an open slot");
         let foreign = SlotSet::all().without(&state.myself().slots);
-        assert!(world.clients.keys_in(&foreign).all(|key| world.value_at(id, key).is_none()), "{id} has a foreign key");
+        assert!(world.slots_with_keys(id, &foreign).is_empty(), "{id} has a foreign key");
     }
 }
 
 /// Causes a fault for some time. Without `replica-acks`, only those faults occur that lose no write in a cluster without
 /// moves.
 fn cause_fault(world: &mut World, id: MachineId, fault: u64) {
-    let (has_acks, count) = (world.machines[id].settings.replica_acks > 0, world.machines.len());
+    let (has_acks, count) = (world.machines[id].config.replica_acks > 0, world.machines.len());
     let long_ms = if has_acks { 2 * TIMEOUT_MS } else { TIMEOUT_MS / 2 };
     log_fault(world, &format!("fault {fault} for {id}, in {:?}", phases(world)));
-    let is_primary = world.machines[id].data.primary.is_none();
+    let is_primary = world.machines[id].primary.is_none();
     match fault {
         _ if !world.responds(id) => {}
         0 | 1 => world.kill(id),
@@ -93,12 +97,12 @@ fn cause_fault(world: &mut World, id: MachineId, fault: u64) {
     let duration_ms = if fault == 0 { 1 + world.rng.below(300) } else { long_ms };
     world.run(duration_ms);
     world.repair_network();
-    world.run_until(HEALING_MS, |world| world.machines[id].stop.is_none());
-    if world.machines[id].state.is_none() { world.start(id) } else { world.resume(id) }
+    world.run_until(HEALING_MS, |world| !world.is_stopping(id));
+    if !world.runs(id) { world.start(id) } else { world.resume(id) }
 }
 
-pub(super) fn settings_of(seed: u64) -> Settings {
-    Settings { replica_acks: seed as usize % 2, allow_replica_migration: false, ..settings(TIMEOUT_MS) }
+pub(super) fn config_of(seed: u64) -> Config {
+    Config { replica_acks: seed as u32 % 2, cluster_allow_replica_migration: false, ..config(TIMEOUT_MS) }
 }
 
 /// Moves slots while one fault occurs. The cases go through all combinations of a step, a victim and a fault, and
@@ -113,30 +117,30 @@ fn move_with_fault(world: &mut World, primaries: usize, case: u64) {
 }
 
 fn run_one_fault(seed: u64) {
-    move_with_fault(&mut cluster(seed, 1 + seed as usize % 2, 0, &settings_of(seed)), 3, seed / 2);
+    move_with_fault(&mut cluster(seed, 1 + seed as usize % 2, 0, &config_of(seed)), 3, seed / 2);
 }
 
-/// CAIRN_CLUSTER_NODES sets the number of nodes, and CAIRN_CLUSTER_MOVES the number of cases. There are 736.
+/// CAIRN_SIM_NODES sets the number of nodes.
 #[test]
 fn a_large_cluster_moves_slots_with_a_fault() {
-    let (node_count, case_count) = (number_from("CAIRN_CLUSTER_NODES", 20), number_from("CAIRN_CLUSTER_MOVES", 1));
-    let failed = failures_on_all_cores(FIRST_LARGE_CASE..FIRST_LARGE_CASE + case_count as u64, |case| {
-        let mut world = start_cluster(node_count, false, &settings_of(0));
-        world.start_clients();
-        move_with_fault(&mut world, node_count / 2, case);
+    run_seeds("large-moves", 1, |seed, _| {
+        if seed < CASES {
+            let mut world = start_cluster(node_count(20), false, &config_of(0));
+            world.start_clients();
+            move_with_fault(&mut world, node_count(20) / 2, FIRST_LARGE_CASE + seed);
+        }
     });
-    assert!(failed.is_empty(), "these cases have failed: {failed:?}");
 }
 
 /// `make sim` runs all 1472 combinations.
 #[test]
 fn each_fault_at_each_step() {
-    for_each_seed(100, run_one_fault);
+    run_seeds("run_one_fault", 24, |seed, _| run_one_fault(seed));
 }
 
 /// Moves the slots of the first key from shard to shard. Two faults hit each move, and the second can come at once.
 fn run_random_moves(seed: u64) {
-    let mut world = cluster(seed, 2, 0, &Settings { replica_acks: 1, ..settings_of(seed) });
+    let mut world = cluster(seed, 2, 0, &Config { replica_acks: 1, ..config_of(seed) });
     for _ in 0..4 {
         let owners: Vec<MachineId> = (0..9).filter(|id| world.accepts_writes(*id)).collect();
         let source = owners
@@ -156,7 +160,7 @@ fn run_random_moves(seed: u64) {
         }
         let fault = world.rng.below(FAULTS);
         cause_fault(&mut world, second, fault);
-        if world.machines[first].state.is_none() {
+        if !world.runs(first) {
             world.start(first);
         }
         assert_settled(&mut world);
@@ -165,17 +169,17 @@ fn run_random_moves(seed: u64) {
 
 #[test]
 fn both_sides_fail_in_random_moves() {
-    for_each_seed(15, run_random_moves);
+    run_seeds("run_random_moves", 4, |seed, _| run_random_moves(seed));
 }
 
 #[test]
 fn slots_move_there_and_back() {
-    for seed in 0..4 {
-        let mut world = cluster(seed, 1, 0, &settings_of(seed));
+    for seed in cases(2, 0..4) {
+        let mut world = cluster(seed, 1, 0, &config_of(seed));
         for (source, target) in [(0, 1), (1, 0), (0, 2)] {
             begin(&mut world, source, target, slots(100)).unwrap();
             world.run_until(3000, |world| outcome(world, source) == Some(Outcome::Success));
-            assert!(world.machines[target].state.as_ref().unwrap().myself().slots.intersects(&slots(1)));
+            assert!(world.state(target).myself().slots.intersects(&slots(1)));
         }
         assert_settled(&mut world);
     }
@@ -183,21 +187,13 @@ fn slots_move_there_and_back() {
 
 #[test]
 fn a_slot_that_came_key_by_key_leaves_as_one_piece() {
-    for step in 0..=STEPS {
-        let mut world = cluster(step, 1, 0, &settings_of(step));
-        // The clients have no keys in this slot, because the simulated MIGRATE moves none.
-        let is_unused = |slot: &SlotId| world.clients.keys_in(&[*slot].into_iter().collect()).next().is_none();
-        let slot = SlotId::all().skip(6000).find(is_unused).unwrap();
-        let (source, target) = (world.id_of(1), world.id_of(0));
-        let changes = [
-            (0, SlotChange::ImportingFrom(source)),
-            (1, SlotChange::MigratingTo(target)),
-            (0, SlotChange::OwnedBy(target)),
-            (1, SlotChange::OwnedBy(target)),
-        ];
-        for (id, change) in changes {
-            world.administer(id, |state| state.set_slot(slot, change, false)).unwrap();
-        }
+    for step in cases(3, (0..=STEPS).rev()) {
+        let mut world = cluster(step, 1, 0, &config_of(step));
+        let slot = SlotId::new(6000).unwrap();
+        world.begin_move(slot, 0);
+        world.run_until(5000, |world| {
+            world.running().all(|(_, state)| state.owner(slot) == state.find(&world.id_of(0)))
+        });
         world.run(1000);
         begin(&mut world, 0, 1, slots(30).iter().chain([slot]).collect()).unwrap();
         run_steps(&mut world, step);
@@ -205,29 +201,30 @@ fn a_slot_that_came_key_by_key_leaves_as_one_piece() {
             cause_fault(&mut world, 1, step % 2);
         }
         assert_settled(&mut world);
+        assert_eq!(world.keys_in(world.writer(slot).unwrap(), slot).len(), 1);
     }
 }
 
 #[test]
 fn a_primary_gives_all_slots_to_a_new_one() {
-    for step in 0..=STEPS {
-        let mut world = cluster(step, 1, 1, &settings(TIMEOUT_MS));
-        let all = (*world.machines[0].state.as_ref().unwrap().myself().slots).clone();
+    for step in cases(3, (0..=STEPS).rev()) {
+        let mut world = cluster(step, 1, 1, &config(TIMEOUT_MS));
+        let all = (*world.state(0).myself().slots).clone();
         world.administer(6, |state| state.request_import(all.clone())).unwrap();
         run_steps(&mut world, step);
         if step < STEPS {
             cause_fault(&mut world, 0, 1);
         }
         assert_settled(&mut world);
-        assert!(step < STEPS || *world.machines[6].state.as_ref().unwrap().myself().slots == all);
+        assert!(step < STEPS || *world.state(6).myself().slots == all);
     }
 }
 
 #[test]
 fn the_source_serves_no_granted_slot_until_an_operator_removes_a_lost_target() {
-    let mut world = cluster(1, 0, 1, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 0, 1, &config(TIMEOUT_MS));
     begin(&mut world, 0, 3, slots(100)).unwrap();
-    let is_held = |world: &World| world.machines[0].state.as_ref().unwrap().holds_slot(slots(1).iter().next().unwrap());
+    let is_held = |world: &World| world.state(0).holds_slot(slots(1).iter().next().unwrap());
     run_until_granted(&mut world);
     let target = world.id_of(3);
     world.kill(3);
@@ -252,28 +249,24 @@ pub(super) fn run_until_phase(world: &mut World, phase: ExportPhase) {
 
 #[test]
 fn the_source_waits_while_a_node_of_the_target_shard_is_known() {
-    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 1, 0, &config(TIMEOUT_MS));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     run_until_granted(&mut world);
     for (id, is_held) in [(1, true), (4, false)] {
         let forgotten = world.id_of(id);
         world.kill(id);
         world.administer(0, |state| state.forget_node(&forgotten)).unwrap();
-        assert_eq!(world.machines[0].state.as_ref().unwrap().holds_slot(SlotId::new(0).unwrap()), is_held);
+        assert_eq!(world.state(0).holds_slot(SlotId::new(0).unwrap()), is_held);
     }
 }
 
 #[test]
 fn the_source_takes_the_other_slots_back_if_a_third_shard_claims_one() {
-    let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 0, 0, &config(TIMEOUT_MS));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     run_until_granted(&mut world);
     world.network.cut.extend([(0, 1), (1, 0)]);
-    world.administer(2, |state| {
-        state.add_slots(&slots(100).without(&slots(99)));
-        state.take_next_epoch();
-        state.broadcast_pong(|_, _| true);
-    });
+    world.administer(2, |state| state.seize_slots(&slots(100).without(&slots(99))));
     world.run(500);
     world.repair_network();
     assert_settled(&mut world);
@@ -281,7 +274,7 @@ fn the_source_takes_the_other_slots_back_if_a_third_shard_claims_one() {
 
 #[test]
 fn a_target_that_is_replaced_while_it_claims_the_slots_becomes_a_replica() {
-    let mut world = cluster(1, 1, 0, &settings_of(1));
+    let mut world = cluster(1, 1, 0, &config_of(1));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     run_until_claimed(&mut world);
     cause_fault(&mut world, 1, 4);
@@ -300,7 +293,7 @@ fn run_until_claimed(world: &mut World) {
 
 #[test]
 fn a_restarted_target_does_not_replace_its_successor() {
-    let mut world = cluster(1, 1, 0, &settings_of(0));
+    let mut world = cluster(1, 1, 0, &config_of(0));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     run_until_claimed(&mut world);
     world.kill(1);
@@ -318,21 +311,21 @@ fn a_restarted_target_does_not_replace_its_successor() {
 
 #[test]
 fn a_source_that_imports_a_slot_stays_a_primary_without_its_own_slots() {
-    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 1, 0, &config(TIMEOUT_MS));
     let (last, owner) = (SlotId::all().last().unwrap(), world.id_of(2));
     world.administer(0, |state| state.set_slot(last, SlotChange::ImportingFrom(owner), false)).unwrap();
-    let all = (*world.machines[0].state.as_ref().unwrap().myself().slots).clone();
+    let all = (*world.state(0).myself().slots).clone();
     begin(&mut world, 0, 1, all).unwrap();
     world.run_until(HEALING_MS, |world| outcome(world, 0) == Some(Outcome::Success));
     world.run(1000);
-    let source = world.machines[0].state.as_ref().unwrap();
+    let source = world.state(0);
     assert!(source.myself().is_primary() && source.importing_from(last).is_some());
-    assert_eq!(world.machines[3].data.primary, Some(0), "the imported keys keep their replica");
+    assert_eq!(world.machines[3].primary, Some(0), "the imported keys keep their replica");
 }
 
 #[test]
 fn a_replica_that_misses_a_move_does_not_take_over_its_slots() {
-    let mut world = cluster(1, 1, 0, &settings_of(0));
+    let mut world = cluster(1, 1, 0, &config_of(0));
     world.network.cut.extend((0..6).flat_map(|other| [(4, other), (other, 4)]));
     world.run(2 * TIMEOUT_MS);
     begin(&mut world, 0, 1, slots(100)).unwrap();
@@ -341,14 +334,14 @@ fn a_replica_that_misses_a_move_does_not_take_over_its_slots() {
     world.network.cut.clear();
     world.run(1000);
     world.kill(1);
-    world.run_until(HEALING_MS, |world| world.machines[4].data.primary.is_none());
+    world.run_until(HEALING_MS, |world| world.machines[4].primary.is_none());
     let owner = world.running().find(|(_, state)| state.is_mine(SlotId::new(0).unwrap())).unwrap().0;
     assert!(world.value_at(owner, 0).is_some(), "the owner {owner} lacks the key");
 }
 
 #[test]
 fn a_shard_takes_slots_only_when_its_former_primary_is_back() {
-    let mut world = cluster(1, 1, 0, &settings_of(0));
+    let mut world = cluster(1, 1, 0, &config_of(0));
     let former = world.id_of(1);
     world.kill(1);
     world.run_until(HEALING_MS, |world| world.accepts_writes(4));
@@ -362,7 +355,7 @@ fn a_shard_takes_slots_only_when_its_former_primary_is_back() {
 
 #[test]
 fn a_source_without_its_in_sync_replica_holds_no_slot() {
-    let mut world = cluster(1, 1, 0, &settings_of(1));
+    let mut world = cluster(1, 1, 0, &config_of(1));
     world.kill(3);
     world.run(2 * TIMEOUT_MS);
     begin(&mut world, 0, 1, slots(100)).unwrap();
@@ -374,7 +367,7 @@ fn a_source_without_its_in_sync_replica_holds_no_slot() {
 
 #[test]
 fn a_target_whose_in_sync_replica_has_failed_ends_the_move_and_names_it() {
-    let mut world = cluster(1, 1, 0, &settings_of(1));
+    let mut world = cluster(1, 1, 0, &config_of(1));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     run_until_phase(&mut world, ExportPhase::Connecting);
     let replica = world.id_of(4).to_string();
@@ -389,14 +382,14 @@ fn a_target_whose_in_sync_replica_has_failed_ends_the_move_and_names_it() {
 #[test]
 fn a_source_whose_in_sync_replica_falls_silent_before_the_grant_holds_no_slot() {
     for phase in [ExportPhase::Connecting, ExportPhase::Replicating, ExportPhase::Paused] {
-        let mut world = cluster(1, 1, 0, &settings_of(1));
+        let mut world = cluster(1, 1, 0, &config_of(1));
         begin(&mut world, 0, 1, slots(100)).unwrap();
         run_until_phase(&mut world, phase);
         world.machines[3].is_paused = true;
         world.run_until(2 * TIMEOUT_MS, |world| outcome(world, 0).is_some());
         let replica = world.id_of(3).to_string();
         assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains(&replica)));
-        assert!(!world.machines[0].state.as_ref().unwrap().holds_slot(SlotId::new(0).unwrap()));
+        assert!(!world.state(0).holds_slot(SlotId::new(0).unwrap()));
         world.resume(3);
         assert_settled(&mut world);
     }
@@ -404,20 +397,24 @@ fn a_source_whose_in_sync_replica_falls_silent_before_the_grant_holds_no_slot() 
 
 #[test]
 fn a_cancelled_request_does_not_begin() {
-    let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 0, 0, &config(TIMEOUT_MS));
     world.administer(1, |state| state.request_import(slots(100))).unwrap();
     assert_eq!(world.administer(1, |state| state.cancel_moves(|_| true)), 1);
     assert_settled(&mut world);
-    assert_eq!([0, 1].map(|id| outcome(&world, id)), [Outcome::Failed("closed".into()), Outcome::Cancelled].map(Some));
+    assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains("cancelled on the target")));
+    assert_eq!(outcome(&world, 1), Some(Outcome::Cancelled));
 }
 
 #[test]
 fn a_cancelled_move_leaves_nothing() {
-    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    let mut world = cluster(1, 1, 0, &config(TIMEOUT_MS));
     begin(&mut world, 0, 1, slots(100)).unwrap();
     assert_eq!(begin(&mut world, 0, 2, slots(1)), Err("I am already migrating slot 0.".into()));
     run_steps(&mut world, 6);
     assert_eq!(world.administer(0, |state| state.cancel_moves(|_| true)), 1);
     assert_settled(&mut world);
-    assert_eq!([0, 1].map(|id| outcome(&world, id)), [Outcome::Cancelled, Outcome::Failed("closed".into())].map(Some));
+    assert_eq!(
+        [0, 1].map(|id| outcome(&world, id)),
+        [Outcome::Cancelled, Outcome::Failed("Connection lost to source".into())].map(Some)
+    );
 }

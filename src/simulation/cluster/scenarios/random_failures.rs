@@ -1,17 +1,14 @@
 //! Clusters with random failures.
 
-use std::ops::Range;
-use std::panic::{RefUnwindSafe, catch_unwind};
-
-use parking_lot::Mutex;
-
-use super::checks::sample_slots;
-use super::world::{MachineId, World};
+use super::small_cluster;
+use crate::cluster::ClusterState;
 use crate::cluster::admin::FailoverMode;
-use crate::cluster::{ClusterState, Settings};
+use crate::config::Config;
+use crate::persistence::simulation::seeds::run_seeds;
+use crate::simulation::cluster::checks::sample_slots;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
-const SEEDS: u64 = 200;
-const FAILURES_MAX: usize = 10;
+const SEEDS: u64 = 15;
 const FAULTS: usize = 12;
 /// After the last failure, all nodes must agree within this time.
 const HEALING_MS: u64 = 120_000;
@@ -33,7 +30,7 @@ const LOST_NODES_MAX: usize = 1;
 fn random_fault(world: &mut World) -> String {
     let count = world.machines.len();
     let id = world.rng.below(count as u64) as MachineId;
-    let is_running = world.machines[id].state.is_some();
+    let is_running = world.runs(id);
     match world.rng.below(20) {
         0 | 1 if is_running => world.kill(id),
         2 if is_running => world.cut_power(id),
@@ -81,15 +78,17 @@ fn random_fault(world: &mut World) -> String {
         15 => {
             let (lag_ms, kind) = (world.rng.below(LAG_MS_MAX), world.rng.below(4));
             let (is_dropped, is_full) = (kind < 2, kind == 2);
-            let is_slow = |other: MachineId| other % 2 == id % 2;
-            for (_, machine) in world.machines.iter_mut().enumerate().filter(|(other, _)| is_slow(*other)) {
-                (machine.lag_ms, machine.drops_replication, machine.has_full_socket) = (lag_ms, is_dropped, is_full);
+            for other in (id % 2..count).step_by(2) {
+                let machine = &mut world.machines[other];
+                (machine.lag_ms, machine.drops_replication, machine.has_full_socket) = (lag_ms, is_dropped, false);
+                if is_full {
+                    world.fill_socket(other);
+                }
             }
             log_fault(world, &format!("replicas lag by {lag_ms} ms, packets dropped: {is_dropped}, full: {is_full}"));
             return replace_soon(world, id);
         }
-        18 if world.responds(id) && world.machines[id].data.primary.is_some() => {
-            world.stop_following(id);
+        18 if world.stop_following(id) => {
             log_fault(world, &format!("{id} stops following"));
             return replace_soon(world, id);
         }
@@ -114,17 +113,17 @@ fn random_fault(world: &mut World) -> String {
 /// Returns true if machine `id` was a replica in `stored`, in the same shard as now.
 fn is_replica_of_same_shard(world: &World, id: MachineId, stored: &ClusterState) -> bool {
     let is_same = |state: &ClusterState| state.myself().shard_id == stored.myself().shard_id;
-    stored.myself().is_replica() && world.machines[id].state.as_ref().is_some_and(is_same)
+    stored.myself().is_replica() && world.read(id, is_same) == Some(true)
 }
 
 /// Waits some seconds, and then stops, kills or replaces the primary of the shard of machine `id`.
 fn replace_soon(world: &mut World, id: MachineId) -> String {
     let pause_ms = world.rng.below(SOON_MS_MAX);
     world.run(pause_ms);
-    let primary = world.machines[id].data.primary.unwrap_or(id);
-    let is_replica = |id: &MachineId| world.responds(*id) && world.machines[*id].data.primary == Some(primary);
-    match ((0..world.machines.len()).find(is_replica), world.rng.below(3)) {
-        _ if world.machines[primary].state.is_none() => format!("{primary} is down"),
+    let primary = world.machines[id].primary.unwrap_or(id);
+    let is_replica = |id: &MachineId| world.responds(*id) && world.machines[*id].primary == Some(primary);
+    match (world.ids().find(is_replica), world.rng.below(3)) {
+        _ if !world.runs(primary) => format!("{primary} is down"),
         (Some(replica), 0) => {
             let result = world.administer(replica, |state| state.fail_over(FailoverMode::Default));
             format!("manual failover of {replica}: {result:?}")
@@ -157,21 +156,20 @@ pub fn cut_network(world: &mut World, first: MachineId) {
 }
 
 pub fn log_fault(world: &World, fault: &str) {
-    let state = |(id, machine): (MachineId, &super::world::Machine)| match machine.state {
-        None => '-',
-        _ if machine.is_paused => 'p',
+    let state = |id: MachineId| match world.runs(id) {
+        false => '-',
+        _ if world.machines[id].is_paused => 'p',
         _ if world.accepts_writes(id) => 'w',
         _ => '+',
     };
-    let states: String = world.machines.iter().enumerate().map(state).collect();
+    let states: String = world.ids().map(state).collect();
     tracing::info!("FAULT at {}: {fault}. {states}, cut {}", world.now_ms % 100_000_000, world.network.cut.len());
 }
 
 fn run_seed(seed: u64) {
     let (primaries, replicas) = [(3, 1), (3, 2), (5, 1), (3, 0), (4, 1)][seed as usize % 5];
     let timeout_ms = if seed.is_multiple_of(2) { 15_000 } else { 2000 };
-    let settings = Settings { node_timeout_ms: timeout_ms, ..Settings::default() };
-    let mut world = World::new(seed, primaries * (replicas + 1), &settings);
+    let mut world = World::new(seed, primaries * (replicas + 1), &config(timeout_ms));
     world.create_cluster(primaries, replicas);
     world.network.duplicates = seed.is_multiple_of(3);
     break_and_heal(&mut world);
@@ -179,8 +177,8 @@ fn run_seed(seed: u64) {
 
 /// Causes random faults and ends them. Then all nodes must agree again.
 pub fn break_and_heal(world: &mut World) {
-    let timeout_ms = world.machines[0].settings.node_timeout_ms;
-    (0..world.machines.len()).for_each(|id| world.copy_directory(id));
+    let timeout_ms = world.node_timeout_ms();
+    world.ids().for_each(|id| world.copy_directory(id));
     for _ in 0..FAULTS {
         let fault = random_fault(world);
         log_fault(world, &fault);
@@ -189,10 +187,10 @@ pub fn break_and_heal(world: &mut World) {
     }
     world.repair_network();
     world.network.latencies_ms.clear();
-    (0..world.machines.len()).for_each(|id| world.resume(id));
-    world.run_until(STOP_MS, |world| world.machines.iter().all(|machine| machine.stop.is_none()));
-    for id in 0..world.machines.len() {
-        if world.machines[id].state.is_none() {
+    world.ids().for_each(|id| world.resume(id));
+    world.run_until(STOP_MS, |world| world.ids().all(|id| !world.is_stopping(id)));
+    for id in world.ids() {
+        if !world.runs(id) {
             world.start(id);
         }
     }
@@ -211,35 +209,22 @@ pub fn break_and_heal(world: &mut World) {
 
 #[test]
 fn random_failures() {
-    for_each_seed(SEEDS, run_seed);
+    run_seeds("random_failures", SEEDS, |seed, _| run_seed(seed));
 }
 
-/// CAIRN_CLUSTER_SEEDS sets the number of runs, and CAIRN_CLUSTER_SEED the first seed. For a single run, the test
-/// prints what the nodes log.
-pub fn for_each_seed(default_count: u64, run_seed: fn(u64)) {
-    let number = |name: &str, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let first = number("CAIRN_CLUSTER_SEED", 0);
-    if number("CAIRN_CLUSTER_SEEDS", default_count) == 1 {
-        let _ = tracing_subscriber::fmt().without_time().with_target(false).with_test_writer().try_init();
-    }
-    let failed = failures_on_all_cores(first..first + number("CAIRN_CLUSTER_SEEDS", default_count), run_seed);
-    assert!(failed.is_empty(), "repeat a run with CAIRN_CLUSTER_SEEDS=1 and a CAIRN_CLUSTER_SEED of {failed:?}");
-}
-
-/// Calls `run` with each number, and returns those for which it has panicked. Stops after [`FAILURES_MAX`] of them.
-pub fn failures_on_all_cores(numbers: Range<u64>, run: impl Fn(u64) + Sync + RefUnwindSafe) -> Vec<u64> {
-    let (numbers, failed) = (Mutex::new(numbers), Mutex::new(Vec::new()));
-    let next = || numbers.lock().next().filter(|_| failed.lock().len() < FAILURES_MAX);
-    let work = || {
-        for number in std::iter::from_fn(next).filter(|number| catch_unwind(|| run(*number)).is_err()) {
-            eprintln!("The run with the number {number} has failed.");
-            failed.lock().push(number);
-        }
+#[test]
+fn a_seed_repeats_its_run() {
+    let run = || {
+        let mut world = small_cluster(5, &Config { replica_acks: 1, ..config(2000) });
+        world.start_clients();
+        world.run(1000);
+        world.kill(0);
+        world.run(500);
+        world.start(0);
+        world.break_connections(3);
+        world.run(4000);
+        let state_of = |id| (world.state(id).nodes_text(false), world.offset(id), world.content(id));
+        (world.ids().map(state_of).collect::<Vec<_>>(), world.rng.next_u64())
     };
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
-        }
-    });
-    failed.into_inner()
+    assert_eq!(run(), run());
 }

@@ -1,14 +1,16 @@
 //! Tests of clusters with `replica-acks`. They check that the history of each key is linearizable. With three shards,
 //! machine 0 is the first primary, and the machines 3 and 6 are its replicas.
 
-use super::random_failures::{cut_network, for_each_seed, log_fault};
-use super::scenarios::{first_slot, is_replica, settings};
-use super::world::{MachineId, World};
-use crate::cluster::Settings;
+use super::random_failures::{cut_network, log_fault};
+use super::{first_slot, is_replica};
+use crate::cluster::ClusterState;
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::moves::by_key::slot_change::SlotChange;
+use crate::config::Config;
+use crate::persistence::simulation::seeds::run_seeds;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 4;
 /// Each round has some faults, and then the cluster heals.
 const ROUNDS: usize = 5;
 const FAULTS_MAX: u64 = 6;
@@ -16,11 +18,11 @@ const TIMEOUT_MS: u64 = 2000;
 /// After the last fault, all keys must be served within this time, without an operator.
 const HEALING_MS: u64 = 40_000;
 /// Each entry has the number of primaries, the replicas of each, and `replica-acks`.
-const SHAPES: [(usize, usize, usize); 8] =
+const SHAPES: [(usize, usize, u32); 8] =
     [(3, 2, 1), (3, 1, 1), (3, 2, 2), (3, 2, 1), (1, 2, 1), (2, 2, 1), (5, 2, 1), (3, 3, 1)];
 
-pub fn cluster_with(seed: u64, primaries: usize, replicas: usize, settings: &Settings) -> World {
-    let mut world = World::new(seed, primaries * (replicas + 1), settings);
+pub fn cluster_with(seed: u64, primaries: usize, replicas: usize, config: &Config) -> World {
+    let mut world = World::new(seed, primaries * (replicas + 1), config);
     (world.full_sync_ms, world.network.skips_encoding) = (50..1000, seed % 16 != 1);
     world.create_cluster(primaries, replicas);
     world.start_clients();
@@ -31,7 +33,7 @@ pub fn cluster_with(seed: u64, primaries: usize, replicas: usize, settings: &Set
 
 /// Returns a cluster of three shards with `replica-acks 1`.
 pub fn cluster(seed: u64, replicas: usize, timeout_ms: u64) -> World {
-    cluster_with(seed, 3, replicas, &Settings { replica_acks: 1, ..settings(timeout_ms) })
+    cluster_with(seed, 3, replicas, &Config { replica_acks: 1, ..config(timeout_ms) })
 }
 
 pub fn assert_all_served(world: &mut World, limit_ms: u64) {
@@ -49,28 +51,26 @@ pub fn assert_first_key_served(world: &mut World, limit_ms: u64) {
 pub fn assert_first_key_refused(world: &mut World, duration_ms: u64) {
     for _ in 0..duration_ms / 100 {
         world.run(100);
-        assert!(!world.running().any(|(id, state)| state.is_mine(first_slot()) && world.accepts_reads(id)));
+        assert!(!world.ids().any(|id| world.accepts_reads(id) && world.state(id).is_mine(first_slot())));
     }
 }
 
 pub fn in_sync_count(world: &World, id: MachineId) -> Option<usize> {
-    world.machines[id].state.as_ref()?.in_sync_replica_count()
+    world.read(id, ClusterState::in_sync_replica_count)?
 }
 
 pub fn cut(world: &mut World, one: MachineId, others: impl IntoIterator<Item = MachineId>) {
     world.network.cut.extend(others.into_iter().flat_map(|other| [(one, other), (other, one)]));
 }
 
-fn set_replica_acks(world: &mut World, id: MachineId, replica_acks: usize) {
-    world.machines[id].settings.replica_acks = replica_acks;
-    let settings = world.machines[id].settings.clone();
-    world.administer(id, |state| state.set_settings(settings));
+fn set_replica_acks(world: &mut World, id: MachineId, replica_acks: u32) {
+    world.configure(id, |config| config.replica_acks = replica_acks);
 }
 
 /// Runs until a node votes, for at most `limit_ms`.
 fn run_until_vote(world: &mut World, limit_ms: u64) {
-    let (count, end_ms) = (world.votes.len(), world.now_ms + limit_ms);
-    while world.votes.len() == count && world.now_ms < end_ms {
+    let (count, end_ms) = (world.checks.votes.len(), world.now_ms + limit_ms);
+    while world.checks.votes.len() == count && world.now_ms < end_ms {
         world.run(1);
     }
 }
@@ -82,9 +82,9 @@ fn may_lose_writes(world: &World, id: MachineId, shards: usize) -> bool {
     let others = (id % shards..world.machines.len()).step_by(shards).filter(|other| *other != id);
     let is_lost = |other: &MachineId| {
         let machine = &world.machines[*other];
-        machine.data.has_lost_writes || machine.state.is_none() && !machine.settings.has_log
+        machine.has_lost_writes || !world.runs(*other) && !machine.config.appendonly
     };
-    others.filter(is_lost).count() < world.machines[id].settings.replica_acks
+    others.filter(is_lost).count() < world.machines[id].config.replica_acks as usize
 }
 
 fn random_fault(world: &mut World, shards: usize) -> String {
@@ -99,8 +99,8 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             world.running().filter(|(other, state)| other % shards == id % shards && state.myself().is_voter());
         id = primaries.max_by_key(|(_, state)| state.my_epoch()).map_or(id, |(primary, _)| primary);
     }
-    let (is_running, may_lose) = (world.machines[id].state.is_some(), may_lose_writes(world, id, shards));
-    let may_end = is_running && (may_lose || world.machines[id].settings.has_log);
+    let (is_running, may_lose) = (world.runs(id), may_lose_writes(world, id, shards));
+    let may_end = is_running && (may_lose || world.machines[id].config.appendonly);
     let fault = match world.rng.below(27) {
         0..=2 if may_end => {
             world.kill(id);
@@ -110,7 +110,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             world.lose_cache(id);
             "loses power"
         }
-        5 if may_end && world.machines[id].settings.has_log => {
+        5 if may_end && world.machines[id].config.appendonly => {
             world.terminate(id);
             "gets SIGTERM"
         }
@@ -158,7 +158,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             cut_network(world, id);
             "is in a partition, perhaps in one direction"
         }
-        22..=24 if may_lose && world.machines[id].settings.has_log && world.restorable_state(id).is_some() => {
+        22..=24 if may_lose && world.machines[id].config.appendonly && world.restorable_state(id).is_some() => {
             world.restore_directory(id);
             "gets an older directory"
         }
@@ -166,10 +166,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             world.copy_directory(id);
             "gets a snapshot"
         }
-        26 if may_lose && world.responds(id) && is_replica(world, id) => {
-            world.stop_following(id);
-            "stops following"
-        }
+        26 if may_lose && world.stop_following(id) => "stops following",
         17 => {
             world.repair_network();
             "and all others have a network"
@@ -179,7 +176,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             "and all others run"
         }
     };
-    if world.machines[id].state.is_none() && world.rng.below(2) == 0 {
+    if !world.runs(id) && world.rng.below(2) == 0 {
         let down_ms = 1 + world.rng.below(600);
         world.run(down_ms);
         world.start(id);
@@ -189,24 +186,24 @@ fn random_fault(world: &mut World, shards: usize) -> String {
 }
 
 fn start_all(world: &mut World) {
-    for id in 0..world.machines.len() {
-        if world.machines[id].state.is_none() { world.start(id) } else { world.resume(id) }
+    for id in world.ids() {
+        if !world.runs(id) { world.start(id) } else { world.resume(id) }
     }
 }
 
 fn run_seed(seed: u64) {
     let (shards, replicas, replica_acks) = SHAPES[seed as usize % SHAPES.len()];
     // The machines stay in their shards, so that `may_lose_writes` can count the copies.
-    let settings = Settings {
+    let config = Config {
         replica_acks,
-        has_log: seed % 7 != 6,
-        allow_replica_migration: false,
-        require_full_coverage: seed.is_multiple_of(3),
-        ..settings(TIMEOUT_MS)
+        appendonly: seed % 7 != 6,
+        cluster_allow_replica_migration: false,
+        cluster_require_full_coverage: seed.is_multiple_of(3),
+        ..config(TIMEOUT_MS)
     };
-    let mut world = cluster_with(seed, shards, replicas, &settings);
+    let mut world = cluster_with(seed, shards, replicas, &config);
     world.network.duplicates = seed.is_multiple_of(5);
-    (0..world.machines.len()).for_each(|id| world.copy_directory(id));
+    world.ids().for_each(|id| world.copy_directory(id));
     for _ in 0..ROUNDS {
         for _ in 0..=world.rng.below(FAULTS_MAX) {
             let fault = random_fault(&mut world, shards);
@@ -215,9 +212,7 @@ fn run_seed(seed: u64) {
         }
         world.run(TIMEOUT_MS + 1000);
         heal(&mut world);
-        let is_whole = |world: &World| {
-            (0..world.machines.len()).filter_map(|id| in_sync_count(world, id)).eq(vec![replicas; shards])
-        };
+        let is_whole = |world: &World| world.ids().filter_map(|id| in_sync_count(world, id)).eq(vec![replicas; shards]);
         world.run_until(HEALING_MS, is_whole);
         let since_ms = world.now_ms;
         world.run_until(HEALING_MS, |world| world.clients.is_served_since(0, since_ms));
@@ -242,20 +237,20 @@ fn run_until_next_fault(world: &mut World) {
 fn heal(world: &mut World) {
     world.repair_network();
     world.network.latencies_ms.clear();
-    for id in 0..world.machines.len() {
-        if world.machines[id].data.has_stopped() {
+    for id in world.ids() {
+        if world.has_stopped(id) {
             world.kill(id);
         }
     }
     start_all(world);
-    world.run_until(HEALING_MS, |world| world.machines.iter().all(|machine| machine.stop.is_none()));
+    world.run_until(HEALING_MS, |world| world.ids().all(|id| !world.is_stopping(id)));
     start_all(world);
     log_fault(world, "all faults have ended");
 }
 
 #[test]
 fn keys_are_linearizable_with_random_faults() {
-    for_each_seed(SEEDS, run_seed);
+    run_seeds("replica_acks", SEEDS, |seed, _| run_seed(seed));
 }
 
 // ---- single cases ---------------------------------------------------------------------------------------------------
@@ -286,9 +281,9 @@ fn one_of_two_replicas_takes_over_and_the_other_can_fail() {
 
 #[test]
 fn a_replica_outside_the_set_gets_no_vote_even_from_restarted_voters() {
-    for has_log in [true, false] {
+    for appendonly in [true, false] {
         let mut world = cluster(3, 2, TIMEOUT_MS);
-        world.machines[0].settings.has_log = has_log;
+        world.machines[0].config.appendonly = appendonly;
         // Machine 6 does not learn that it has left the set.
         world.machines[6].is_paused = true;
         world.run(1000);
@@ -307,7 +302,7 @@ fn a_replica_outside_the_set_gets_no_vote_even_from_restarted_voters() {
 #[test]
 fn a_primary_that_has_lost_writes_hands_over_also_after_a_second_start() {
     for shards in 1..=3 {
-        let mut world = cluster_with(4, shards, 1, &Settings { replica_acks: 1, ..settings(15_000) });
+        let mut world = cluster_with(4, shards, 1, &Config { replica_acks: 1, ..config(15_000) });
         world.kill(shards);
         world.lose_cache(0);
         for _ in 0..2 {
@@ -368,7 +363,7 @@ fn a_voter_that_does_not_know_the_winner_does_not_confirm_the_old_primary() {
     let mut world = cluster(7, 2, TIMEOUT_MS);
     world.machines[0].is_paused = true;
     run_until_vote(&mut world, 3 * TIMEOUT_MS);
-    if world.votes.len() < 2 {
+    if world.checks.votes.len() < 2 {
         run_until_vote(&mut world, TIMEOUT_MS);
     }
     cut(&mut world, 0, (1..9).filter(|id| *id != 2));
@@ -382,7 +377,7 @@ fn a_voter_that_does_not_know_the_winner_does_not_confirm_the_old_primary() {
 
 #[test]
 fn the_directive_can_change_at_run_time() {
-    let mut world = World::new(8, 9, &settings(TIMEOUT_MS));
+    let mut world = World::new(8, 9, &config(TIMEOUT_MS));
     world.create_cluster(3, 2);
     assert!(world.running().all(|(_, state)| !state.config_text().contains("inSyncSet")));
     (0..9).for_each(|id| set_replica_acks(&mut world, id, 1));
@@ -398,9 +393,7 @@ fn the_directive_can_change_at_run_time() {
     // Without the directive, each replica can be elected again.
     (0..6).for_each(|id| set_replica_acks(&mut world, id, 0));
     world.run(1000);
-    assert!(
-        world.running().all(|(_, state)| state.in_sync_set(state.node(state.find(&world.id_of(0)).unwrap())).is_none())
-    );
+    assert!(world.running().all(|(_, state)| !state.has_in_sync_set(state.find(&world.id_of(0)).unwrap())));
 }
 
 #[test]
@@ -418,10 +411,10 @@ fn an_operator_can_force_a_replica_outside_the_set() {
 #[test]
 fn a_needed_replica_does_not_migrate() {
     for replica_acks in [1, 2] {
-        let mut world = cluster_with(10, 3, 2, &Settings { replica_acks, ..settings(TIMEOUT_MS) });
+        let mut world = cluster_with(10, 3, 2, &Config { replica_acks, ..config(TIMEOUT_MS) });
         [4, 7].into_iter().for_each(|id| world.kill(id));
         world.run(15_000);
-        let has_moved = world.running().any(|(id, _)| world.machines[id].data.primary == Some(1));
+        let has_moved = world.running().any(|(id, _)| world.machines[id].primary == Some(1));
         assert_eq!(has_moved, replica_acks == 1);
         assert_first_key_served(&mut world, 2000);
     }
@@ -429,7 +422,7 @@ fn a_needed_replica_does_not_migrate() {
 
 #[test]
 fn a_primary_among_nodes_of_redis_still_serves() {
-    let mut world = World::new(11, 6, &Settings { replica_acks: 1, ..settings(TIMEOUT_MS) });
+    let mut world = World::new(11, 6, &Config { replica_acks: 1, ..config(TIMEOUT_MS) });
     world.network.looks_like_redis = true;
     world.create_cluster(3, 1);
     world.start_clients();

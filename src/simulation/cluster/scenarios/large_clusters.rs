@@ -1,21 +1,24 @@
 //! Large clusters: the traffic and the CPU time that a node needs, and failovers.
 
-use super::network::ENCODING_MACHINES;
 use super::random_failures::break_and_heal;
-use super::world::{MachineId, PORT, World};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::cluster::Settings;
+use crate::cluster::NodeId;
+use crate::config::Config;
+use crate::simulation::cluster::bus::ENCODING_MACHINES;
+use crate::simulation::cluster::world::{MachineId, PORT, World, config};
 
 const NODE_TIMEOUT_MS: u64 = 15_000;
 const NODE_COUNT: usize = 60;
 /// Random faults take too long to simulate with more nodes.
 const RANDOM_FAULTS_NODES_MAX: usize = 100;
+/// A node with a log needs two threads and about 8 MB. So only this many shards, and the last shard, have logs.
+const SHARDS_WITH_LOGS: usize = 50;
 
 /// What one primary needs in a second.
 struct Load {
     sent_kb: f64,
     sent_messages: f64,
-    /// CPU time of the cluster state and of the simulation. Average of all nodes.
+    /// CPU time of the server and of the simulation. Average of all nodes.
     cpu_ms: f64,
 }
 
@@ -25,27 +28,24 @@ fn cpu_ms() -> f64 {
     times.split_whitespace().next().expect("the first field").parse::<f64>().expect("a number") / 1e6
 }
 
-/// Returns the value of an environment variable.
-pub fn number_from(variable: &str, default: usize) -> usize {
-    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
-}
-
-fn settings() -> Settings {
-    Settings { node_timeout_ms: NODE_TIMEOUT_MS, ..Settings::default() }
+/// Returns the number of nodes that CAIRN_SIM_NODES sets.
+pub fn node_count(default: usize) -> usize {
+    std::env::var("CAIRN_SIM_NODES").map_or(default, |text| text.parse().expect("a number"))
 }
 
 /// Starts a cluster from prepared files. The first half of the machines are primaries, each with one replica.
-pub fn start_cluster(node_count: usize, looks_like_redis: bool, settings: &Settings) -> World {
-    let mut world = World::new(1, node_count, settings);
+pub fn start_cluster(node_count: usize, looks_like_redis: bool, config: &Config) -> World {
+    let mut world = World::without_processes(1, node_count, config);
+    let ids: Vec<NodeId> = (0..node_count).map(|_| NodeId::random(&mut world.rng)).collect();
     world.network.looks_like_redis = looks_like_redis;
     let primaries = node_count / 2;
     let describe = |id: MachineId| {
         let (first, end) = (id * SLOT_COUNT / primaries, (id + 1) * SLOT_COUNT / primaries);
         let role = match id < primaries {
             true => format!("master - 0 0 {} connected {first}-{}", id + 1, end - 1),
-            false => format!("slave {} 0 0 {} connected", world.id_of(id % primaries), id % primaries + 1),
+            false => format!("slave {} 0 0 {} connected", ids[id % primaries], id % primaries + 1),
         };
-        (format!("{} {}:{PORT}@{}", world.id_of(id), world.machines[id].ip, PORT + 10_000), role)
+        (format!("{} {}:{PORT}@{}", ids[id], world.machines[id].ip, PORT + 10_000), role)
     };
     let nodes: Vec<(String, String)> = (0..node_count).map(describe).collect();
     for id in 0..node_count {
@@ -54,11 +54,10 @@ pub fn start_cluster(node_count: usize, looks_like_redis: bool, settings: &Setti
             .enumerate()
             .map(|(other, (name, role))| format!("{name} {}{role}\n", if other == id { "myself," } else { "" }));
         world.install_config(id, lines.collect());
+        world.machines[id].config.appendonly &= id % primaries < SHARDS_WITH_LOGS || id % primaries == primaries - 1;
     }
-    // Advance the time, so that the new processes ignore the pending timers of the killed processes.
-    world.run(1);
     (0..node_count).for_each(|id| world.start(id));
-    world.run(settings.node_timeout_ms + 1000);
+    world.run(world.node_timeout_ms() + 1000);
     world.agreed_owners().unwrap();
     world
 }
@@ -77,17 +76,17 @@ fn measure(world: &mut World) -> Load {
 
 #[test]
 fn cairn_nodes_send_each_other_a_quarter_of_what_redis_nodes_get() {
-    let [cairn, redis] =
-        [false, true].map(|looks_like_redis| measure(&mut start_cluster(NODE_COUNT, looks_like_redis, &settings())));
+    let [cairn, redis] = [false, true]
+        .map(|looks_like_redis| measure(&mut start_cluster(NODE_COUNT, looks_like_redis, &config(NODE_TIMEOUT_MS))));
     assert!(cairn.sent_kb < redis.sent_kb / 4.0, "{} and {} KB", cairn.sent_kb, redis.sent_kb);
 }
 
-/// CAIRN_CLUSTER_NODES sets the number of nodes. 1,000 nodes need about 5 GB of memory.
+/// CAIRN_SIM_NODES sets the number of nodes. 1,000 nodes need about 10 GB of memory, and 10,000 open files.
 #[test]
 #[ignore = "slow: make sim runs it"]
 fn a_large_cluster_replaces_a_killed_and_an_isolated_primary() {
-    let node_count = number_from("CAIRN_CLUSTER_NODES", NODE_COUNT);
-    let mut world = start_cluster(node_count, false, &settings());
+    let node_count = node_count(NODE_COUNT);
+    let mut world = start_cluster(node_count, false, &config(NODE_TIMEOUT_MS));
     let Load { sent_kb, sent_messages, cpu_ms } = measure(&mut world);
     println!(
         "{node_count} nodes, each second: {sent_messages:.0} messages, {sent_kb:.1} KB, {cpu_ms:.2} ms of CPU time"

@@ -2,21 +2,23 @@
 
 use std::task::Poll;
 
-use super::scenarios::{first_slot, is_replica, settings, small_cluster};
-use super::valkey::Valkey;
-use super::world::{MachineId, World};
+use super::{cases, first_slot, is_replica, small_cluster};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::{PendingSlotChange, SlotChange};
-use crate::cluster::{Action, Settings, SlotSet};
+use crate::cluster::{ClusterState, SlotSet};
+use crate::config::Config;
+use crate::simulation::cluster::clients::key_in;
+use crate::simulation::cluster::valkey::Valkey;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
 /// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.
 fn cluster_with_open_slot(seed: u64) -> World {
-    let mut world = small_cluster(seed, &settings(15_000));
+    let mut world = small_cluster(seed, &config(15_000));
     let (source, target) = (world.id_of(0), world.id_of(1));
     world.administer(1, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
     world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true)).unwrap();
-    world.machines[0].moved_slots.insert(first_slot());
+
     world.run(1000);
     world
 }
@@ -43,7 +45,7 @@ fn a_restarted_target_takes_no_slot_before_a_majority_has_answered() {
 
 #[test]
 fn a_target_that_dies_during_a_move_returns_as_a_replica() {
-    for seed in 0..40 {
+    for seed in cases(6, 0..40) {
         let mut world = cluster_with_open_slot(seed);
         // Either the target takes the slot without telling anybody, or later its successor takes the slot.
         let is_taken_early = seed % 2 == 0;
@@ -51,10 +53,10 @@ fn a_target_that_dies_during_a_move_returns_as_a_replica() {
         if is_taken_early {
             take_first_slot(&mut world, 1);
         }
-        let old_epoch = world.machines[1].state.as_ref().unwrap().my_epoch();
+        let old_epoch = world.state(1).my_epoch();
         world.kill(1);
         world.run_until(2000, |world| world.accepts_writes(4));
-        assert!(world.machines[4].state.as_ref().unwrap().my_epoch() > old_epoch);
+        assert!(world.state(4).my_epoch() > old_epoch);
         if !is_taken_early {
             take_first_slot(&mut world, 4);
         }
@@ -86,7 +88,7 @@ fn the_successor_gets_a_slot_that_the_target_has_announced_only_to_the_source() 
 
 #[test]
 fn the_target_of_a_move_learns_the_epoch_of_the_source() {
-    let mut world = small_cluster(1, &settings(15_000));
+    let mut world = small_cluster(1, &config(15_000));
     let target = world.id_of(1);
     let epoch = world.administer(0, |state| {
         assert!(state.raise_epoch());
@@ -94,7 +96,7 @@ fn the_target_of_a_move_learns_the_epoch_of_the_source() {
         state.my_epoch()
     });
     world.run(5);
-    assert_eq!(world.machines[1].state.as_ref().unwrap().current_epoch(), epoch);
+    assert_eq!(world.state(1).current_epoch(), epoch);
 }
 
 #[test]
@@ -124,8 +126,8 @@ fn a_returning_source_does_not_change_the_owner_of_a_moved_slot() {
 }
 
 #[test]
-fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
-    let mut world = World::new(1, 41, &settings(2000));
+fn a_new_primary_among_many_accepts_writes_with_its_first_slot() {
+    let mut world = World::new(1, 41, &config(2000));
     world.create_cluster(32, 0);
     let source = world.id_of(0);
     for (id, slot) in (32..41).zip(SlotId::all()) {
@@ -134,7 +136,7 @@ fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
             state.set_slot(slot, SlotChange::ImportingFrom(source), false).unwrap();
             state.set_slot(slot, SlotChange::OwnedBy(state.myself().id), false).unwrap();
         });
-        world.moves.insert(slot, world.now_ms);
+        world.checks.moves.insert(slot, world.now_ms);
         assert!(world.accepts_writes(id));
     }
 }
@@ -143,7 +145,7 @@ fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
 fn a_target_that_has_voted_for_its_replica_takes_no_slot() {
     let mut world = cluster_with_open_slot(1);
     world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
-    world.has_forced_failover = true;
+    world.checks.has_forced_failover = true;
     world.network.cut.insert((4, 1));
     world.run(5);
     assert!(!is_replica(&world, 1));
@@ -152,34 +154,30 @@ fn a_target_that_has_voted_for_its_replica_takes_no_slot() {
 }
 
 /// Returns the machine at which a client arrives if it asks the machine `id` for a new key of slot 0.
-fn follow_redirects(world: &World, mut id: MachineId) -> Option<MachineId> {
+fn follow_redirects(world: &mut World, mut id: MachineId) -> Option<MachineId> {
     let mut is_asking = false;
     for _ in 0..5 {
-        let state = world.machines[id].state.as_ref().filter(|_| world.accepts_writes(id))?;
-        let target = state.migrating_to(first_slot());
-        if is_asking && state.importing_from(first_slot()).is_some() || target.is_none() && state.is_mine(first_slot())
-        {
-            return Some(id);
-        }
-        is_asking = target.is_some();
-        id = world.machine_at(&state.node(target.or(state.owner(first_slot()))?).address.ip)?;
+        let lines = ["ASKING".to_owned(), format!("GET {}", key_in(first_slot(), "new"))];
+        let call = world.accepts_writes(id).then(|| world.send(id, &lines[usize::from(!is_asking)..]))?;
+        let Err(error) = call.result()? else { return Some(id) };
+        (id, is_asking) = (world.redirected_to(&error)?, error.contains("-ASK "));
     }
     None
 }
 
 #[test]
-#[ignore = "slow: make sim runs it"]
+
 fn a_move_survives_a_failure_of_either_side_at_any_moment() {
-    for seed in 0..600 {
-        fail_during_move(seed, small_cluster(seed, &settings(3000)));
+    for seed in cases(2, 0..600) {
+        fail_during_move(seed, small_cluster(seed, &config(3000)));
     }
 }
 
 #[test]
-#[ignore = "slow: make sim runs it"]
+
 fn the_first_slot_of_a_shard_survives_a_failure_of_its_primary_at_any_moment() {
-    for seed in (1..600).step_by(2) {
-        let mut world = World::new(seed, 6, &Settings { allow_replica_migration: false, ..settings(3000) });
+    for seed in cases(1, (1..600).step_by(2)) {
+        let mut world = World::new(seed, 6, &Config { cluster_allow_replica_migration: false, ..config(3000) });
         world.create_cluster(3, 1);
         let slots = world.administer(1, |state| state.myself().slots.clone());
         (0..6).for_each(|id| world.administer(id, |state| state.remove_slots(&slots)));
@@ -210,14 +208,14 @@ fn fail_during_move(seed: u64, mut world: World) {
         1 => world.machines[failed].is_paused = true,
         _ => world.network.cut.extend((0..6).flat_map(|other| [(failed, other), (other, failed)])),
     }
-    let expect_served = |world: &World| {
-        let has_moved = world.machines[0].moved_slots.contains(&first_slot());
+    let expect_served = |world: &mut World| {
+        let has_moved = world.moved_slots.contains(first_slot());
         let servers = [1 - failed, 2, successor].map(|id| follow_redirects(world, id));
         let is_right = |id: MachineId| !has_moved || [1, 4].contains(&id);
         assert!(servers == [servers[0]; 3] && servers[0].is_some_and(is_right), "seed {seed}: {servers:?}");
     };
     world.run(15_000);
-    expect_served(&world);
+    expect_served(&mut world);
     let is_replaced = !is_replica(&world, successor);
     world.repair_network();
     if seed.is_multiple_of(3) {
@@ -226,7 +224,7 @@ fn fail_during_move(seed: u64, mut world: World) {
         world.resume(failed)
     }
     world.run(10_000);
-    expect_served(&world);
+    expect_served(&mut world);
     assert!(is_replica(&world, failed) != is_replica(&world, successor), "seed {seed}");
     assert_eq!(is_replica(&world, failed), is_replaced, "seed {seed}");
 }
@@ -244,7 +242,7 @@ fn poll(world: &mut World, pending: &mut PendingSlotChange) -> Poll<AdminResult>
 fn replace_target_by_force(world: &mut World) {
     world.machines[1].is_paused = true;
     world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
-    world.has_forced_failover = true;
+    world.checks.has_forced_failover = true;
     world.run(1000);
 }
 
@@ -257,7 +255,7 @@ fn a_paused_target_does_not_take_back_its_shard_after_a_forced_failover() {
     world.resume(1);
     world.run(100);
     assert!(matches!(poll(&mut world, &mut pending), Poll::Ready(Err(_))));
-    assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4));
+    assert!(is_replica(&world, 1) && follow_redirects(&mut world, 2) == Some(4));
 }
 
 #[test]
@@ -266,8 +264,8 @@ fn a_target_asks_its_replica_again_if_it_has_learned_of_a_new_epoch() {
     let mut pending = begin_to_take(&mut world);
     world.run(20);
     replace_target_by_force(&mut world);
-    let epoch = world.administer(4, |state| state.current_epoch);
-    world.administer(1, |state| state.current_epoch = epoch);
+    let epoch = world.state(4).current_epoch();
+    world.administer(1, |state| state.learn_epoch(epoch));
     assert!(poll(&mut world, &mut pending).is_pending());
     assert!(world.administer(1, |state| state.my_epoch()) < epoch);
 }
@@ -285,34 +283,30 @@ fn a_target_that_was_replaced_while_it_took_a_slot_stops_the_operator() {
     assert_eq!(world.administer(1, |state| state.myself().slot_count), 1);
     assert!(matches!(poll(&mut world, &mut pending), Poll::Ready(Err(_))));
     world.run(3000);
-    assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4));
+    assert!(is_replica(&world, 1) && follow_redirects(&mut world, 2) == Some(4));
 }
 
 /// Redis 7.2 keeps the shard id in CLUSTER RESET SOFT.
 #[test]
 fn a_former_replica_with_its_old_shard_id_can_be_a_target() {
-    let mut world = small_cluster(1, &settings(3000));
-    world.administer(4, |state| {
-        let shard_id = state.myself().shard_id;
-        state.replicate_no_one();
-        state.node_mut(state.myself).shard_id = shard_id;
-    });
+    let mut world = small_cluster(1, &config(3000));
+    world.administer(4, ClusterState::leave_primary_in_same_shard);
     world.run(5000);
     let (source, target) = (world.id_of(0), world.id_of(4));
     world.administer(5, |state| state.replicate(&target, false)).unwrap();
     world.administer(4, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
     world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true)).unwrap();
     world.run(5000);
-    assert_eq!(follow_redirects(&world, 0), Some(4));
+    assert_eq!(follow_redirects(&mut world, 0), Some(4));
     assert!(world.administer(5, |state| state.my_primary() == state.find(&target)));
 }
 
 #[test]
-#[ignore = "slow: make sim runs it"]
+
 fn a_replaced_target_does_not_win_by_an_epoch_collision_with_the_successor_of_the_source() {
-    for seed in 0..60 {
+    for seed in cases(1, 0..60) {
         let mut world = cluster_with_open_slot(seed);
-        world.machines[3].moved_slots.insert(first_slot());
+
         world.network.cut.extend((0..6).flat_map(|other| [(1, other), (other, 1)]));
         take_first_slot(&mut world, 1);
         world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
@@ -324,7 +318,7 @@ fn a_replaced_target_does_not_win_by_an_epoch_collision_with_the_successor_of_th
         }
         world.repair_network();
         world.run(20_000);
-        assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4), "seed {seed}");
+        assert!(is_replica(&world, 1) && follow_redirects(&mut world, 2) == Some(4), "seed {seed}");
     }
 }
 
@@ -337,9 +331,8 @@ fn a_source_that_has_keys_left_does_not_take_back_a_slot_without_owner() {
     let (id, epoch, slots) =
         world.administer(1, |state| (state.myself().id, state.my_epoch(), state.myself().slots.clone()));
     world.administer(0, |state| {
-        state.on_update(id, epoch, &slots);
         // The search for keys ends after the command of the operator.
-        state.actions.retain(|action| !matches!(action, Action::CheckExports(_)));
+        state.learn_of_owner(id, epoch, &slots);
         state.remove_slots(&moved);
         state.finish_exports(&moved, &moved);
         assert_eq!((state.owner(first_slot()), state.importing_from(first_slot())), (None, state.find(&id)));
@@ -351,7 +344,7 @@ fn a_source_that_has_keys_left_does_not_take_back_a_slot_without_owner() {
 
 /// Sends CLUSTER FAILOVER to `replica` when it has synced with `primary`, and waits for the result.
 fn hand_over(world: &mut World, primary: MachineId, replica: MachineId) {
-    world.run_until(15_000, |world| world.machines[replica].data.is_synced());
+    world.run_until(15_000, |world| world.is_synced(replica));
     world.run(2000);
     world.administer(replica, |state| state.fail_over(FailoverMode::Default)).unwrap();
     world.run_until(5000, |world| world.accepts_writes(replica) && is_replica(world, primary));
@@ -365,13 +358,13 @@ fn a_move_survives_a_handover_to_valkey_and_back() {
         world.machines[replica].valkey = Some(Valkey::default());
         hand_over(&mut world, primary, replica);
         hand_over(&mut world, replica, primary);
-        assert_eq!(follow_redirects(&world, 2), Some(1));
+        assert_eq!(follow_redirects(&mut world, 2), Some(1));
     }
 }
 
 /// Creates a cluster with an open slot, whose source is Valkey. Its replica has read the CLUSTER SETSLOT.
 fn cluster_with_open_slot_of_valkey() -> World {
-    let mut world = small_cluster(1, &settings(15_000));
+    let mut world = small_cluster(1, &config(15_000));
     world.machines[0].valkey = Some(Valkey::default());
     world.run(15_000);
     let (source, change) = (world.id_of(0), SlotChange::MigratingTo(world.id_of(1)));
@@ -384,11 +377,13 @@ fn cluster_with_open_slot_of_valkey() -> World {
 #[test]
 fn a_replica_of_valkey_knows_an_open_slot_after_a_restart() {
     let mut world = cluster_with_open_slot_of_valkey();
-    world.cut_power(3);
+    // After a real power failure, a full sync would bring the open slots again.
+    world.kill(3);
+    world.install_config(3, world.machines[3].file.synced_text.clone());
     world.run(1);
     world.start(3);
     hand_over(&mut world, 0, 3);
-    assert_eq!(follow_redirects(&world, 2), Some(1));
+    assert_eq!(follow_redirects(&mut world, 2), Some(1));
 }
 
 #[test]
@@ -398,6 +393,6 @@ fn a_full_sync_from_valkey_replaces_the_open_slots() {
         let list = if is_open { format!("0>{},", world.id_of(1)) } else { String::new() };
         world.administer(3, |state| state.read_open_slots_of_full_sync(list.as_bytes()));
         hand_over(&mut world, 0, 3);
-        assert_eq!(follow_redirects(&world, 2), Some(if is_open { 1 } else { 3 }));
+        assert_eq!(follow_redirects(&mut world, 2), Some(if is_open { 1 } else { 3 }));
     }
 }

@@ -1,45 +1,47 @@
 //! What operators do: create a cluster, move slots while failures happen, and replace nodes that have lost their disk.
 
-use std::task::Poll;
+use std::collections::VecDeque;
 
 use super::checks::sample_slots;
+use super::clients::{Call, key_in};
 use super::world::{Event, MachineId, PORT, World};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::cluster::admin::{AdminResult, FailoverMode};
-use crate::cluster::moves::by_key::slot_change::{PendingSlotChange, SlotChange};
+use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::node::{Node, NodeKey, flag};
 use crate::cluster::{ClusterState, NodeId, SlotSet};
 
 /// Maximum time between two steps of a move.
 const STEP_MS_MAX: u64 = 300;
-/// Time between two polls of a pending CLUSTER SETSLOT.
+/// Time between two checks for a reply.
 const POLL_MS: u64 = 5;
 
 /// A slot that moves to another primary, as `redis-cli --cluster reshard` does it.
-#[derive(Clone, Copy, Debug)]
 pub struct SlotMove {
     slot: SlotId,
-    source: MachineId,
-    target: MachineId,
-    step: MoveStep,
-    /// Set while the step waits for its reply.
-    pending: Option<PendingSlotChange>,
+    /// The remaining steps, each with its machine.
+    steps: VecDeque<(MachineId, MoveStep)>,
+    /// Set while the first step waits for its reply.
+    call: Option<Call>,
     started_ms: u64,
-    source_id: NodeId,
-    target_id: NodeId,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum MoveStep {
-    /// SETSLOT IMPORTING on the target
-    Import,
-    /// SETSLOT MIGRATING on the source
-    Export,
-    /// MIGRATE, for all keys
-    MoveKeys,
-    /// SETSLOT NODE on the target, and then on the source
-    TellTarget,
-    TellSource,
+    Change(SlotChange),
+    /// MIGRATE to this machine, for all keys.
+    MoveKeys(MachineId),
+}
+
+/// Returns the command CLUSTER SETSLOT.
+pub fn set_slot_line(slot: SlotId, change: SlotChange) -> String {
+    let words = match change {
+        SlotChange::ImportingFrom(id) => format!("IMPORTING {id}"),
+        SlotChange::MigratingTo(id) => format!("MIGRATING {id}"),
+        SlotChange::OwnedBy(id) => format!("NODE {id}"),
+        SlotChange::Stable => "STABLE".to_owned(),
+    };
+    format!("CLUSTER SETSLOT {} {words}", slot.number())
 }
 
 impl World {
@@ -58,108 +60,76 @@ impl World {
             assert!(self.administer(0, |state| state.meet(&ip, PORT, PORT + 10_000)));
         }
         let count = self.machines.len();
-        self.run_until(60_000, |world| world.running().all(|(_, state)| known_nodes(state).count() == count));
+        let knows_all = |state: &ClusterState| known_nodes(state).count() == count;
+        self.run_until(60_000, |world| world.ids().all(|id| world.read(id, knows_all) == Some(true)));
         for id in primaries..primaries * (replicas + 1) {
             let primary = self.id_of(id % primaries);
             self.administer(id, |state| state.replicate(&primary, false).unwrap());
         }
         self.run_until(60_000, |world| {
             let replica_count = |state: &ClusterState| state.nodes().filter(|(_, node)| node.is_replica()).count();
-            world.machines.iter().all(|machine| machine.data.is_synced())
-                && world.running().all(|(_, state)| replica_count(state) == primaries * replicas)
+            world.ids().all(|id| world.is_synced(id) && world.read(id, replica_count) == Some(primaries * replicas))
                 && world.agreed_owners().is_ok()
         });
     }
 
-    pub fn running(&self) -> impl Iterator<Item = (MachineId, &ClusterState)> {
-        self.machines.iter().enumerate().filter_map(|(id, machine)| Some((id, machine.state.as_ref()?)))
-    }
-
-    pub fn responds(&self, id: MachineId) -> bool {
-        self.machines[id].state.is_some() && !self.machines[id].is_paused
-    }
-
-    /// Returns the node id of a running machine.
-    pub fn id_of(&self, id: MachineId) -> NodeId {
-        self.machines[id].state.as_ref().expect("a running process").myself().id
-    }
-
     // ---- moving slots -------------------------------------------------------------------------------------------
 
+    /// Writes a key to a slot, and begins to move the slot key by key.
     pub fn begin_move(&mut self, slot: SlotId, target: MachineId) {
-        if let Some(source) = self.writer(slot).filter(|source| *source != target && self.responds(target)) {
-            let first = SlotMove {
-                slot,
-                source,
-                target,
-                step: MoveStep::Import,
-                pending: None,
-                started_ms: self.now_ms,
-                source_id: self.id_of(source),
-                target_id: self.id_of(target),
-            };
-            self.schedule(0, Event::MoveSlot(first));
-        }
+        let Some(source) = self.writer(slot).filter(|source| *source != target && self.responds(target)) else {
+            return;
+        };
+        self.clients.use_slot(slot);
+        self.send(source, &[format!("SET {} value", key_in(slot, "moved"))]);
+        let (source_id, target_id) = (self.id_of(source), self.id_of(target));
+        let steps = VecDeque::from([
+            (target, MoveStep::Change(SlotChange::ImportingFrom(source_id))),
+            (source, MoveStep::Change(SlotChange::MigratingTo(target_id))),
+            (source, MoveStep::MoveKeys(target)),
+            (target, MoveStep::Change(SlotChange::OwnedBy(target_id))),
+            (source, MoveStep::Change(SlotChange::OwnedBy(target_id))),
+        ]);
+        self.schedule(0, Event::MoveSlot(Box::new(SlotMove { slot, steps, call: None, started_ms: self.now_ms })));
+    }
+
+    /// Returns the command MIGRATE for all keys that `source` has in a slot.
+    pub fn migrate_line(&self, slot: SlotId, source: MachineId, target: MachineId) -> String {
+        let mut keys: Vec<String> = self.keys_in(source, slot).into_iter().map(|(key, _)| key).collect();
+        // The command needs a key, which need not exist.
+        keys.push(key_in(slot, "missing"));
+        format!("MIGRATE {} {PORT}  0 1000 REPLACE KEYS {}", self.machines[target].ip, keys.join(" "))
     }
 
     /// Does the next step of a move. If a step fails, the operator gives up, and the slot stays open.
-    pub fn continue_move(&mut self, mut current: SlotMove) {
-        let SlotMove { slot, source, target, source_id, target_id, .. } = current;
-        let (id, change, next) = match current.step {
-            MoveStep::Import => (target, Some(SlotChange::ImportingFrom(source_id)), Some(MoveStep::Export)),
-            MoveStep::Export => (source, Some(SlotChange::MigratingTo(target_id)), Some(MoveStep::MoveKeys)),
-            MoveStep::MoveKeys => (source, None, Some(MoveStep::TellTarget)),
-            MoveStep::TellTarget => (target, Some(SlotChange::OwnedBy(target_id)), Some(MoveStep::TellSource)),
-            MoveStep::TellSource => (source, Some(SlotChange::OwnedBy(target_id)), None),
-        };
-        let machine = &self.machines[id];
-        let reply = match change {
-            _ if machine.state.is_none() || machine.started_ms > current.started_ms => return,
-            // The command runs when the process continues.
-            _ if machine.is_paused => Poll::Pending,
-            Some(change) => self.poll_set_slot(id, slot, change, &mut current.pending),
-            None => Poll::Ready(self.move_keys(slot, source, target)),
-        };
-        match (reply, next) {
-            (Poll::Pending, _) => self.schedule(POLL_MS, Event::MoveSlot(current)),
-            (Poll::Ready(Ok(())), Some(step)) => {
-                let delay_ms = self.rng.below(STEP_MS_MAX);
-                self.schedule(delay_ms, Event::MoveSlot(SlotMove { step, pending: None, ..current }));
+    pub(super) fn continue_move(&mut self, mut current: Box<SlotMove>) {
+        let (slot, Some((id, step))) = (current.slot, current.steps.front().copied()) else { return };
+        if !self.runs(id) || self.machines[id].started_ms > current.started_ms {
+            return;
+        }
+        if matches!(step, MoveStep::Change(SlotChange::OwnedBy(_))) {
+            self.checks.moves.insert(slot, self.now_ms);
+        }
+        let call = current.call.take().unwrap_or_else(|| {
+            let line = match step {
+                MoveStep::Change(change) => set_slot_line(slot, change),
+                MoveStep::MoveKeys(target) => self.migrate_line(slot, id, target),
+            };
+            self.send(id, &[line])
+        });
+        let delay_ms = match call.result() {
+            None => {
+                current.call = Some(call);
+                POLL_MS
             }
-            _ => {}
-        }
-    }
-
-    /// Starts CLUSTER SETSLOT, or continues it if `pending` is set.
-    fn poll_set_slot(
-        &mut self,
-        id: MachineId,
-        slot: SlotId,
-        change: SlotChange,
-        pending: &mut Option<PendingSlotChange>,
-    ) -> Poll<AdminResult> {
-        if let SlotChange::OwnedBy(_) = change {
-            self.moves.insert(slot, self.now_ms);
-        }
-        if pending.is_none() {
-            let has_keys = !self.machines[id].moved_slots.contains(&slot);
-            *pending = self.administer(id, |state| state.begin_slot_change(slot, change, has_keys))?;
-        }
-        let Some(pending) = pending else { return Poll::Ready(Ok(())) };
-        self.administer(id, |state| state.poll_slot_change(pending))
-    }
-
-    fn move_keys(&mut self, slot: SlotId, source: MachineId, target: MachineId) -> AdminResult {
-        let is_open = |id: MachineId, is_open: fn(&ClusterState, SlotId) -> Option<NodeKey>| {
-            self.machines[id].state.as_ref().is_some_and(|state| is_open(state, slot).is_some())
+            Some(Ok(_)) => {
+                self.moved_slots.extend(matches!(step, MoveStep::MoveKeys(_)).then_some(slot));
+                current.steps.pop_front();
+                self.rng.below(STEP_MS_MAX)
+            }
+            Some(Err(error)) => return tracing::info!("The move of {slot:?} ends on machine {id}: {error}"),
         };
-        let is_moving = is_open(source, ClusterState::migrating_to) && is_open(target, ClusterState::importing_from);
-        if !is_moving || !self.accepts_writes(source) || !self.accepts_writes(target) {
-            return Err("MIGRATE has failed".into());
-        }
-        self.machines[source].moved_slots.insert(slot);
-        self.machines[target].moved_slots.remove(&slot);
-        Ok(())
+        self.schedule(delay_ms, Event::MoveSlot(current));
     }
 
     // ---- repair -------------------------------------------------------------------------------------------------
@@ -207,13 +177,12 @@ impl World {
     /// Gives the slots that no node claims to a primary, as `redis-cli --cluster fix` does. Their data is lost.
     fn add_missing_slots(&mut self) {
         let (id, _) = self.running().find(|(_, state)| state.myself().is_voter()).expect("a primary with slots");
-        let is_claimed = |slot: SlotId| self.running().any(|(_, state)| state.is_mine(slot));
-        let missing: SlotSet = SlotId::all().filter(|slot| !is_claimed(*slot)).collect();
+        let missing = self.running().fold(SlotSet::all(), |missing, (_, state)| missing.without(&state.myself().slots));
         self.administer(id, |state| state.add_slots(&missing));
     }
 
     fn close_slots(&mut self, id: MachineId) {
-        let state = self.machines[id].state.as_ref().expect("a running process");
+        let state = self.state(id);
         let is_open = |slot: &SlotId| state.migrating_to(*slot).or(state.importing_from(*slot)).is_some();
         for slot in sample_slots().filter(is_open).collect::<Vec<_>>() {
             self.administer(id, |state| state.set_slot(slot, SlotChange::Stable, true)).expect("a primary");
@@ -223,7 +192,7 @@ impl World {
     /// Adds a node that knows no others to the cluster. Later, makes it a replica of the primary with the fewest
     /// replicas.
     fn add_new_node(&mut self, id: MachineId) {
-        let state = self.machines[id].state.as_ref().expect("a running process");
+        let state = self.state(id);
         let voters = state.nodes().filter(|(_, node)| node.is_voter());
         let poorest = voters.min_by_key(|(key, _)| state.replicas_of(*key).count()).map(|(_, node)| node.id);
         if state.nodes().count() == 1 {

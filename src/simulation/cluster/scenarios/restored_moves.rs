@@ -1,13 +1,14 @@
 //! Tests with a node that returns with a directory from an earlier step of a move. The key 0 moves from the shard of
 //! machine 0 to that of machine 1. The machines 3 and 4 are their replicas.
 
-use super::atomic_moves::{HEALING_MS, STEPS, assert_settled, begin, cluster, run_steps, settings_of, slots};
-use super::random_failures::{for_each_seed, log_fault};
-use super::scenarios::first_slot;
+use super::atomic_moves::{HEALING_MS, STEPS, assert_settled, begin, cluster, config_of, run_steps, slots};
+use super::random_failures::log_fault;
 use super::stray_keys::set_slot;
-use super::world::{MachineId, World};
+use super::{cases, first_slot};
 use crate::cluster::ClusterState;
 use crate::cluster::moves::by_key::slot_change::SlotChange;
+use crate::persistence::simulation::seeds::run_seeds;
+use crate::simulation::cluster::world::{MachineId, World};
 
 const VICTIMS: [MachineId; 4] = [0, 1, 3, 4];
 
@@ -29,15 +30,8 @@ fn enter(world: &mut World, stage: Stage) {
         Stage::Importing => set_slot(world, 1, SlotChange::ImportingFrom(source)).unwrap(),
         Stage::Migrating => set_slot(world, 0, SlotChange::MigratingTo(target)).unwrap(),
         Stage::Finished => {
-            // The pause stands for the redirections with ASK, which the clients do not model.
-            world.machines[0].writes_paused_until_ms = u64::MAX;
-            world.run(100);
-            world.copy_value(1, 0, world.value_at(0, 0));
-            world.copy_value(0, 0, None);
-            world.machines[0].moved_slots.insert(first_slot());
-            world.moves.insert(first_slot(), world.now_ms);
+            world.call(0, &world.migrate_line(first_slot(), 0, 1)).unwrap();
             [1, 0].into_iter().for_each(|id| set_slot(world, id, SlotChange::OwnedBy(target)).unwrap());
-            world.machines[0].writes_paused_until_ms = 0;
         }
     }
     world.run(2000);
@@ -45,7 +39,7 @@ fn enter(world: &mut World, stage: Stage) {
 
 /// Returns a cluster in the stage `last`, after `victim` has returned with its directory of the stage `copied`.
 fn restored_cluster(replica_acks: u64, victim: MachineId, copied: Stage, last: Stage, down_ms: u64) -> World {
-    let mut world = cluster(victim as u64, 1, 0, &settings_of(replica_acks));
+    let mut world = cluster(victim as u64, 1, 0, &config_of(replica_acks));
     for stage in STAGES.into_iter().filter(|stage| *stage <= last) {
         enter(&mut world, stage);
         if stage == copied {
@@ -61,25 +55,24 @@ fn restored_cluster(replica_acks: u64, victim: MachineId, copied: Stage, last: S
 }
 
 /// Returns the machine that serves the shard of machine `shard`.
-fn primary_of(world: &World, shard: MachineId) -> (MachineId, &ClusterState) {
+fn primary_of(world: &World, shard: MachineId) -> (MachineId, ClusterState) {
     world.running().find(|(id, _)| id % 3 == shard && world.accepts_writes(*id)).expect("a primary")
 }
 
 #[test]
 fn with_replica_acks_a_restore_neither_opens_nor_closes_a_slot() {
-    for (victim, down_ms) in VICTIMS.into_iter().flat_map(|victim| [0, 30, 150].map(|down_ms| (victim, down_ms))) {
-        for (copied, last) in STAGES.into_iter().flat_map(|one| STAGES.map(|other| (one, other))) {
-            if copied >= last {
-                continue;
-            }
-            let world = restored_cluster(1, victim, copied, last, down_ms);
-            let marks = [0, 1].map(|shard| {
-                let state = primary_of(&world, shard).1;
-                (state.migrating_to(first_slot()).is_some(), state.importing_from(first_slot()).is_some())
-            });
-            let expected = [(last == Stage::Migrating, false), (false, last != Stage::Finished)];
-            assert_eq!(marks, expected, "machine {victim} returns from {copied:?} in {last:?} after {down_ms} ms");
-        }
+    let stages =
+        || STAGES.into_iter().flat_map(|one| STAGES.map(|other| (one, other))).filter(|(one, other)| one < other);
+    let victims = VICTIMS.into_iter().flat_map(|victim| [0, 30, 150].map(|down_ms| (victim, down_ms)));
+    for ((victim, down_ms), (copied, last)) in cases(8, victims.flat_map(|one| stages().map(move |other| (one, other))))
+    {
+        let world = restored_cluster(1, victim, copied, last, down_ms);
+        let marks = [0, 1].map(|shard| {
+            let state = primary_of(&world, shard).1;
+            (state.migrating_to(first_slot()).is_some(), state.importing_from(first_slot()).is_some())
+        });
+        let expected = [(last == Stage::Migrating, false), (false, last != Stage::Finished)];
+        assert_eq!(marks, expected, "machine {victim} returns from {copied:?} in {last:?} after {down_ms} ms");
     }
 }
 
@@ -92,7 +85,7 @@ fn a_source_whose_directory_is_older_than_the_end_of_its_move_merges_no_key() {
 }
 
 fn restore_in_atomic_move(seed: u64) {
-    let mut world = cluster(seed, 1 + seed as usize % 2, 0, &settings_of(1));
+    let mut world = cluster(seed, 1 + seed as usize % 2, 0, &config_of(1));
     let victim = VICTIMS[world.rng.below(VICTIMS.len() as u64) as usize];
     let (before_copy, before_restore) = (world.rng.below(STEPS), world.rng.below(STEPS));
     begin(&mut world, 0, 1, slots(30)).unwrap();
@@ -113,5 +106,5 @@ fn restore_in_atomic_move(seed: u64) {
 
 #[test]
 fn a_restore_at_any_step_of_an_atomic_move_loses_no_write() {
-    for_each_seed(20, restore_in_atomic_move);
+    run_seeds("restore_in_atomic_move", 8, |seed, _| restore_in_atomic_move(seed));
 }

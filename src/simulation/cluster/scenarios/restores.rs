@@ -5,12 +5,12 @@ use super::atomic_moves::{assert_settled, begin, slots};
 use super::replica_acks::{
     assert_all_served, assert_first_key_refused, assert_first_key_served, cluster, cluster_with, cut, in_sync_count,
 };
-use super::scenarios::{first_slot, is_replica, settings, small_cluster};
-use super::valkey::Valkey;
-use super::world::{MachineId, World};
-use super::writes::Content;
-use crate::cluster::Settings;
+use super::{cases, first_slot, is_replica, small_cluster};
 use crate::cluster::admin::FailoverMode;
+use crate::config::Config;
+use crate::simulation::cluster::clients::Content;
+use crate::simulation::cluster::valkey::Valkey;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
 const TIMEOUT_MS: u64 = 2000;
 const RECOVERY_MS: u64 = 15_000;
@@ -19,7 +19,7 @@ const SHARD: [MachineId; 3] = [0, 3, 6];
 /// Lets the first shard write for a while. Returns writes that are acknowledged.
 fn write(world: &mut World) -> Content {
     assert_first_key_served(world, RECOVERY_MS);
-    let content = world.machines[world.writer(first_slot()).expect("a primary")].data.content;
+    let content = world.content(world.writer(first_slot()).expect("a primary"));
     assert_first_key_served(world, RECOVERY_MS);
     content
 }
@@ -38,16 +38,14 @@ fn hand_over_to(world: &mut World, id: MachineId) {
 
 /// Returns true if the last advice in the log of machine `id` has these words.
 fn has_advised(world: &World, id: MachineId, words: &str) -> bool {
-    let state = world.machines[id].state.as_ref().expect("the machine runs");
-    state.last_advice.as_ref().is_some_and(|(advice, _)| advice.contains(words))
+    world.state(id).logged_advice().is_some_and(|advice| advice.contains(words))
 }
 
 /// Asserts that the shard serves its key again, and has lost none of these writes.
 fn assert_recovers(world: &mut World, acknowledged: Content) {
     world.run_until(RECOVERY_MS, |world| world.writer(first_slot()).is_some());
     let primary = world.writer(first_slot()).expect("a primary");
-    let lost = world.writes.missing(acknowledged, world.machines[primary].data.content);
-    assert!(lost.is_empty(), "acknowledged writes are lost");
+    assert!(acknowledged.is_subset(&world.content(primary)), "acknowledged writes are lost");
     assert_first_key_served(world, RECOVERY_MS);
 }
 
@@ -86,7 +84,7 @@ fn a_restored_replica_that_trusts_its_position_loses_writes() {
 #[test]
 fn a_restored_primary_that_returns_at_once_hands_over() {
     for shards in [1, 3] {
-        let mut world = cluster_with(1, shards, 1, &Settings { replica_acks: 1, ..settings(15_000) });
+        let mut world = cluster_with(1, shards, 1, &Config { replica_acks: 1, ..config(15_000) });
         world.copy_directory(0);
         let acknowledged = write(&mut world);
         world.restore_directory(0);
@@ -103,9 +101,9 @@ fn a_restored_replica_is_not_elected_while_it_catches_up() {
     world.restore_directory(3);
     world.machines[3].lag_ms = 1000;
     world.start(3);
-    world.run_until(RECOVERY_MS, |world| world.machines[3].data.is_synced());
+    world.run_until(RECOVERY_MS, |world| world.is_synced(3));
     world.run(300);
-    world.drop_chunks_in_kernel(0);
+    world.reset_stream(3);
     world.kill(0);
     world.run(3 * TIMEOUT_MS);
     assert!(is_replica(&world, 3));
@@ -168,7 +166,7 @@ fn a_restored_primary_does_not_follow_the_primary_that_it_has_replaced() {
 
 #[test]
 fn a_restored_primary_forgets_no_move() {
-    for (seed, restored) in [(0, 0), (1, 1), (2, 3), (3, 4), (4, 3), (5, 4)] {
+    for (seed, restored) in cases(4, [(0, 0), (1, 1), (2, 3), (3, 4), (4, 3), (5, 4)]) {
         let mut world = with_snapshot(seed, 2, restored);
         begin(&mut world, 0, 1, slots(100)).unwrap();
         assert_settled(&mut world);
@@ -189,12 +187,12 @@ fn a_restored_primary_forgets_no_move() {
 
 /// Returns a cluster without `replica-acks`, and writes that all replicas have. The machine `shards` is the primary of
 /// the first shard. It is down, and has a directory from the time before its promotion.
-fn restored_before_promotion(shards: usize, replicas: usize, has_log: bool) -> (World, Content) {
-    let mut world = cluster_with(4, shards, replicas, &Settings { has_log, ..settings(TIMEOUT_MS) });
+fn restored_before_promotion(shards: usize, replicas: usize, appendonly: bool) -> (World, Content) {
+    let mut world = cluster_with(4, shards, replicas, &Config { appendonly, ..config(TIMEOUT_MS) });
     let restored = shards;
     world.copy_directory(restored);
     world.administer(restored, |state| state.fail_over(FailoverMode::Default)).unwrap();
-    world.run_until(RECOVERY_MS, |world| world.accepts_writes(restored) && world.machines[0].data.is_synced());
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(restored) && world.is_synced(0));
     world.run(1000);
     let replicated = write(&mut world);
     world.run(1000);
@@ -205,8 +203,8 @@ fn restored_before_promotion(shards: usize, replicas: usize, has_log: bool) -> (
 #[test]
 fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_hands_over() {
     for (shards, replicas) in [(3, 1), (3, 2), (1, 1)] {
-        for has_log in [true, false] {
-            let (mut world, replicated) = restored_before_promotion(shards, replicas, has_log);
+        for appendonly in [true, false] {
+            let (mut world, replicated) = restored_before_promotion(shards, replicas, appendonly);
             world.start(shards);
             assert_recovers(&mut world, replicated);
             world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, shards));
@@ -242,16 +240,16 @@ fn a_primary_from_before_its_promotion_does_not_hand_over_to_an_empty_valkey() {
 #[test]
 fn a_primary_from_before_its_promotion_waits_for_a_valkey_that_follows_its_old_primary() {
     let (mut world, replicated) = restored_before_promotion(3, 2, true);
-    let old_primary = world.machines[0].state.as_ref().unwrap().myself().id;
+    let old_primary = world.state(0).myself().id;
     world.machines[0].is_paused = true;
     world.machines[6].valkey = Some(Valkey::default());
     world.start(3);
-    world.run_until(RECOVERY_MS, |world| world.machines[3].state.as_ref().unwrap().awaits_successor());
+    world.run_until(RECOVERY_MS, |world| world.state(3).awaits_successor());
     world.machines[6].valkey.as_mut().unwrap().followed = Some(old_primary);
     assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
     assert!(has_advised(&world, 3, "CLUSTER REPLICATE"));
     // Valkey asks for votes even without slots. As a primary without slots, it would drop its keys.
-    world.administer(6, |state| state.begin_manual_failover(true));
+    world.administer(6, |state| state.force_election());
     world.run(3 * TIMEOUT_MS);
     assert!(is_replica(&world, 6));
     world.machines[6].valkey.as_mut().unwrap().followed = None;
@@ -264,13 +262,13 @@ fn a_primary_from_before_its_promotion_gives_no_advice_if_it_needs_no_operator()
     world.machines[0].is_paused = true;
     world.start(3);
     assert_recovers(&mut world, replicated);
-    assert_eq!(world.machines[3].state.as_ref().unwrap().last_advice, None);
+    assert_eq!(world.state(3).logged_advice(), None);
 }
 
 #[test]
 fn a_primary_from_before_its_promotion_hands_over_to_the_replica_with_the_most_data() {
-    for seed in 0..12 {
-        let mut world = cluster_with(seed, 1, 2, &settings(TIMEOUT_MS));
+    for seed in cases(4, 0..12) {
+        let mut world = cluster_with(seed, 1, 2, &config(TIMEOUT_MS));
         world.copy_directory(1);
         world.administer(1, |state| state.fail_over(FailoverMode::Default)).unwrap();
         world.run_until(RECOVERY_MS, |world| world.accepts_writes(1));
@@ -302,8 +300,7 @@ fn a_primary_from_before_its_promotion_continues_if_its_replica_has_lost_its_dat
 #[test]
 fn a_primary_from_before_its_promotion_waits_for_a_replica_that_needs_an_operator() {
     let (mut world, replicated) = restored_before_promotion(3, 1, false);
-    let settings = Settings { no_failover: true, ..world.machines[0].settings.clone() };
-    world.administer(0, |state| state.set_settings(settings));
+    world.configure(0, |config| config.cluster_replica_no_failover = true);
     for _ in 0..2 {
         world.kill(3);
         world.start(3);
@@ -316,26 +313,26 @@ fn a_primary_from_before_its_promotion_waits_for_a_replica_that_needs_an_operato
     assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
     world.resume(0);
     world.run(TIMEOUT_MS);
-    assert!(world.machines[3].state.as_ref().unwrap().advice().is_some_and(|text| text.contains("CLUSTER FAILOVER")));
+    assert!(world.state(3).advice().is_some_and(|text| text.contains("CLUSTER FAILOVER")));
     world.administer(0, |state| state.fail_over(FailoverMode::Force)).unwrap();
     assert_recovers(&mut world, replicated);
 }
 
 #[test]
 fn without_replica_acks_a_restarted_replica_takes_over_while_it_catches_up() {
-    let mut world = small_cluster(8, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(8, &config(TIMEOUT_MS));
     world.kill(3);
     world.run(500);
     world.machines[3].lag_ms = 1000;
     world.start(3);
-    world.run_until(RECOVERY_MS, |world| world.machines[3].data.is_synced());
+    world.run_until(RECOVERY_MS, |world| world.is_synced(3));
     world.cut_power(0);
     world.run_until(RECOVERY_MS, |world| world.accepts_writes(3));
 }
 
 #[test]
 fn a_node_that_waits_for_a_proof_says_what_to_do() {
-    let advice = |world: &World, id: MachineId| world.machines[id].state.as_ref().unwrap().advice().unwrap_or_default();
+    let advice = |world: &World, id: MachineId| world.state(id).advice().unwrap_or_default();
     for (started, expected) in [
         (&[0][..], "cairn cluster remove"),
         (&[3], "send CLUSTER FAILOVER FORCE"),
@@ -346,7 +343,7 @@ fn a_node_that_waits_for_a_proof_says_what_to_do() {
         assert_eq!(advice(&world, 0) + &advice(&world, 3), "");
         SHARD.into_iter().for_each(|id| world.kill(id));
         world.restore_directory(3);
-        world.machines[6].settings.no_failover = true;
+        world.machines[6].config.cluster_replica_no_failover = true;
         started.iter().for_each(|id| world.start(*id));
         world.run_until(RECOVERY_MS, |world| advice(world, started[0]).contains(expected));
         if started.contains(&6) {
@@ -359,7 +356,7 @@ fn a_node_that_waits_for_a_proof_says_what_to_do() {
 #[test]
 fn the_primaries_continue_after_all_nodes_have_restarted() {
     for (shards, replicas, replica_acks) in [(3, 1, 1), (3, 2, 2), (1, 2, 1), (3, 1, 0)] {
-        let mut world = cluster_with(5, shards, replicas, &Settings { replica_acks, ..settings(15_000) });
+        let mut world = cluster_with(5, shards, replicas, &Config { replica_acks, ..config(15_000) });
         let count = world.machines.len();
         (0..count).for_each(|id| world.kill(id));
         (0..count).for_each(|id| world.start(id));
@@ -370,7 +367,7 @@ fn the_primaries_continue_after_all_nodes_have_restarted() {
 
 #[test]
 fn without_replica_acks_a_restored_replica_waits_for_one_with_more_data() {
-    let mut world = World::new(6, 9, &Settings { replica_validity_factor: 0, ..settings(TIMEOUT_MS) });
+    let mut world = World::new(6, 9, &Config { cluster_replica_validity_factor: 0, ..config(TIMEOUT_MS) });
     world.create_cluster(3, 2);
     world.run(1000);
     world.copy_directory(3);
@@ -386,12 +383,12 @@ fn without_replica_acks_a_restored_replica_waits_for_one_with_more_data() {
 
 #[test]
 fn a_replica_that_has_stopped_following_gets_no_handover_and_is_not_elected() {
-    let mut world = small_cluster(7, &Settings { replica_validity_factor: 0, ..settings(TIMEOUT_MS) });
+    let mut world = small_cluster(7, &Config { cluster_replica_validity_factor: 0, ..config(TIMEOUT_MS) });
     world.run(1000);
-    world.stop_following(3);
+    assert!(world.stop_following(3));
     world.run(500);
     world.terminate(0);
-    world.run_until(1000, |world| world.machines[0].state.is_none());
+    world.run_until(1000, |world| !world.runs(0));
     world.run(5 * TIMEOUT_MS);
     assert!(is_replica(&world, 3));
     world.start(0);

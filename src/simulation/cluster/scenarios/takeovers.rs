@@ -1,15 +1,20 @@
 //! Tests that a replica takes over early, or in a handover, only if it has the writes of its primary. Machine 0 is the
 //! primary, and machine 3 its replica.
 
-use super::scenarios::{first_slot, is_replica, settings, small_cluster};
-use super::world::{MachineId, World};
-use super::writes::Content;
-use crate::cluster::Settings;
+use std::ops::Range;
+
+use super::{cases, first_slot, is_replica, small_cluster};
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::message::Body;
+use crate::config::Config;
+use crate::engine::Engine;
+use crate::simulation::cluster::clients::Content;
+use crate::simulation::cluster::world::{MachineId, World, config};
 
 const TIMEOUT_MS: u64 = 15_000;
-const SEEDS: std::ops::Range<u64> = 0..5;
+const SEEDS: Range<u64> = 0..5;
+/// Duration of a full sync that still runs four seconds after a restart.
+const FULL_SYNC_MS: Range<u64> = 5000..6000;
 
 fn restart(world: &mut World, id: MachineId, down_ms: u64) {
     world.kill(id);
@@ -18,66 +23,63 @@ fn restart(world: &mut World, id: MachineId, down_ms: u64) {
 }
 
 fn restart_without_position(world: &mut World, id: MachineId) {
-    world.machines[id].data.has_lost_position = true;
+    let forget = |engine: &Engine| engine.feeds.replication_stream.forget_position("its files have failed");
+    world.act(id, |process| process.node.enter(forget));
     restart(world, id, 50);
 }
 
 /// Returns a cluster in which the primary was killed, is back without its position, and has written for two seconds. The
-/// full sync of its replica has not begun.
-fn after_restart_of_primary(seed: u64) -> World {
-    let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+/// full sync of its replica has not ended.
+fn after_restart_of_primary(seed: u64, full_sync_ms: Range<u64>) -> World {
+    let mut world = small_cluster(seed, &config(TIMEOUT_MS));
     world.run(5000);
+    world.full_sync_ms = full_sync_ms;
     restart_without_position(&mut world, 0);
     world.run(4000);
-    assert!(world.accepts_writes(0) && !world.writes.missing(content(&world, 0), content(&world, 3)).is_empty());
+    assert!(world.accepts_writes(0) && !world.content(0).is_subset(&world.content(3)));
     world
-}
-
-fn content(world: &World, id: MachineId) -> Content {
-    world.machines[id].data.content
 }
 
 /// Waits until `writer` serves the first slot. Asserts that it has all writes of `acknowledged`.
 fn assert_served_by(world: &mut World, writer: MachineId, acknowledged: Content) {
     world.run_until(2 * TIMEOUT_MS, |world| world.writer(first_slot()).is_some_and(|id| id == writer));
-    assert_eq!(world.writes.missing(acknowledged, content(world, writer)).len(), 0);
+    assert_eq!(&acknowledged - &world.content(writer), Content::new());
 }
 
 fn stop(world: &mut World, id: MachineId) {
     world.terminate(id);
-    world.run_until(TIMEOUT_MS, |world| world.machines[id].state.is_none());
+    world.run_until(TIMEOUT_MS, |world| !world.runs(id));
 }
 
 #[test]
 fn a_restarted_primary_hands_over_all_writes_when_it_is_stopped() {
-    for seed in SEEDS {
-        let mut world = after_restart_of_primary(seed);
+    for seed in cases(1, SEEDS) {
+        let mut world = after_restart_of_primary(seed, FULL_SYNC_MS);
         stop(&mut world, 0);
         assert!(!is_replica(&world, 3));
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         assert_served_by(&mut world, 3, acknowledged);
     }
 }
 
 #[test]
 fn a_manual_failover_after_a_restart_waits_for_a_long_full_sync() {
-    for seed in SEEDS {
-        let mut world = after_restart_of_primary(seed);
-        world.full_sync_ms = 8000..9000;
+    for seed in cases(1, SEEDS) {
+        let mut world = after_restart_of_primary(seed, 11_500..12_500);
         world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
         world.run(7000);
         assert!(world.accepts_writes(0), "clients can write during the full sync");
         world.run_until(4000, |world| is_replica(world, 0));
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         assert_served_by(&mut world, 3, acknowledged);
     }
 }
 
 #[test]
 fn a_restarted_primary_keeps_its_writes_after_a_second_kill() {
-    for seed in SEEDS {
-        let mut world = after_restart_of_primary(seed);
-        let acknowledged = content(&world, 0);
+    for seed in cases(1, SEEDS) {
+        let mut world = after_restart_of_primary(seed, FULL_SYNC_MS);
+        let acknowledged = world.content(0);
         restart(&mut world, 0, 5000);
         assert_served_by(&mut world, 0, acknowledged);
     }
@@ -85,7 +87,7 @@ fn a_restarted_primary_keeps_its_writes_after_a_second_kill() {
 
 #[test]
 fn the_failover_is_fast_again_after_the_full_sync() {
-    let mut world = after_restart_of_primary(1);
+    let mut world = after_restart_of_primary(1, FULL_SYNC_MS);
     world.run(6000);
     world.kill(0);
     world.run_until(800, |world| world.accepts_writes(3));
@@ -93,12 +95,12 @@ fn the_failover_is_fast_again_after_the_full_sync() {
 
 #[test]
 fn a_replica_that_gets_no_stream_waits_for_the_restart_of_its_primary() {
-    for (seed, dropped_ms) in SEEDS.zip([800, 1200, 2000, 3000, 6000]) {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for (seed, dropped_ms) in cases(3, SEEDS.zip([800, 1200, 2000, 3000, 6000])) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
         world.machines[3].drops_replication = true;
         world.run(dropped_ms);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         restart(&mut world, 0, 1000);
         assert_served_by(&mut world, 0, acknowledged);
     }
@@ -106,12 +108,12 @@ fn a_replica_that_gets_no_stream_waits_for_the_restart_of_its_primary() {
 
 #[test]
 fn a_replica_with_a_full_socket_waits_for_the_restart_of_its_primary() {
-    for (seed, full_ms) in SEEDS.zip([110, 150, 200, 300, 390]) {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for (seed, full_ms) in cases(3, SEEDS.zip([110, 150, 200, 300, 390])) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
-        world.machines[3].has_full_socket = true;
+        world.fill_socket(3);
         world.run(full_ms);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         restart(&mut world, 0, 3000);
         assert_served_by(&mut world, 0, acknowledged);
     }
@@ -119,15 +121,15 @@ fn a_replica_with_a_full_socket_waits_for_the_restart_of_its_primary() {
 
 #[test]
 fn a_replica_runs_the_received_writes_before_it_takes_over() {
-    for seed in SEEDS {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for seed in cases(1, SEEDS) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
-        world.machines[3].delays_stream = true;
+        world.call(3, "CLIENT PAUSE 60000 WRITE").unwrap();
         world.run(150);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         world.kill(0);
         world.run(1000);
-        world.machines[3].delays_stream = false;
+        world.call(3, "CLIENT UNPAUSE").unwrap();
         world.run_until(500, |world| world.accepts_writes(3));
         assert_served_by(&mut world, 3, acknowledged);
     }
@@ -135,12 +137,12 @@ fn a_replica_runs_the_received_writes_before_it_takes_over() {
 
 #[test]
 fn a_replica_waits_for_the_writes_in_the_kernel_of_its_killed_primary() {
-    for seed in SEEDS {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for seed in cases(1, SEEDS) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
         world.machines[3].lag_ms = 2000;
         world.run(150);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         world.kill(0);
         world.run_until(3000, |world| world.accepts_writes(3));
         assert_served_by(&mut world, 3, acknowledged);
@@ -149,12 +151,12 @@ fn a_replica_waits_for_the_writes_in_the_kernel_of_its_killed_primary() {
 
 #[test]
 fn a_replica_that_has_closed_its_link_waits_for_the_restart_of_its_primary() {
-    for seed in SEEDS {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for seed in cases(1, SEEDS) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
-        world.close_replication_links(3);
-        world.write(0, None);
-        let acknowledged = content(&world, 0);
+        world.call(3, "CLIENT KILL TYPE master").unwrap();
+        world.write_trail(0);
+        let acknowledged = world.content(0);
         restart(&mut world, 0, 3000);
         assert_served_by(&mut world, 0, acknowledged);
     }
@@ -162,12 +164,12 @@ fn a_replica_that_has_closed_its_link_waits_for_the_restart_of_its_primary() {
 
 #[test]
 fn a_withdrawal_ends_with_the_answers_of_enough_nodes_or_after_the_node_timeout() {
-    let is_withdrawing = |world: &World| world.machines[0].state.as_ref().is_some_and(|state| state.is_withdrawing());
+    let is_withdrawing = |world: &World| world.state(0).is_withdrawing();
     for (paused, must_wait) in [(&[1, 2][..], false), (&[1, 3], false), (&[1, 2, 3], true)] {
-        let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+        let mut world = small_cluster(1, &config(TIMEOUT_MS));
         world.run(5000);
         paused.iter().for_each(|id| world.machines[*id].is_paused = true);
-        world.machines[3].has_full_socket = true;
+        world.fill_socket(3);
         for wait_ms in [300, 2000] {
             world.run(wait_ms);
             assert_eq!(is_withdrawing(&world), must_wait, "{paused:?}");
@@ -179,57 +181,57 @@ fn a_withdrawal_ends_with_the_answers_of_enough_nodes_or_after_the_node_timeout(
 
 #[test]
 fn a_replica_whose_election_has_failed_accepts_the_return_of_its_primary() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.run(5000);
     for voter in [1, 2] {
-        world.administer(voter, |state| state.dropped_type = Some(Body::VoteRequest.type_number()));
+        world.administer(voter, |state| state.drop_received(Some(Body::VoteRequest.type_number())));
     }
     world.kill(0);
     world.run(700);
-    let is_asking = |world: &World| world.machines[3].state.as_ref().is_some_and(|state| state.election.is_asking());
+    let is_asking = |world: &World| world.state(3).is_asking_for_votes();
     assert!(is_asking(&world));
     world.start(0);
     world.run(3000);
     assert!(!is_asking(&world));
-    let (id, state) = (world.id_of(0), world.machines[3].state.as_ref().unwrap());
+    let (id, state) = (world.id_of(0), world.state(3));
     assert!(!state.node(state.find(&id).unwrap()).is_failed());
 }
 
 #[test]
 fn the_failover_is_fast_again_after_a_full_socket() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.run(5000);
-    for has_full_socket in [true, false] {
-        world.machines[3].has_full_socket = has_full_socket;
-        world.run(500);
-    }
+    world.fill_socket(3);
+    world.run(500);
+    world.machines[3].has_full_socket = false;
+    world.run(500);
     world.kill(0);
     world.run_until(800, |world| world.accepts_writes(3));
 }
 
 #[test]
 fn a_slow_replica_waits_for_the_restart_of_its_primary_but_can_take_a_handover() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.machines[3].lag_ms = 1000;
     world.run(5000);
-    let acknowledged = content(&world, 0);
+    let acknowledged = world.content(0);
     restart(&mut world, 0, 3000);
     assert_served_by(&mut world, 0, acknowledged);
     world.run(10_000);
     stop(&mut world, 0);
-    let acknowledged = content(&world, 0);
+    let acknowledged = world.content(0);
     assert_served_by(&mut world, 3, acknowledged);
 }
 
 /// No other node learns from the primary that its replica lags.
 #[test]
 fn a_replica_waits_for_a_primary_that_was_cut_off_before_it_was_killed() {
-    for seed in SEEDS {
-        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    for seed in cases(1, SEEDS) {
+        let mut world = small_cluster(seed, &config(TIMEOUT_MS));
         world.run(5000);
         world.network.cut.extend((1..6).flat_map(|other| [(0, other), (other, 0)]));
         world.run(3000);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         world.kill(0);
         world.repair_network();
         // The other nodes notice the end of their connections.
@@ -243,7 +245,7 @@ fn a_replica_waits_for_a_primary_that_was_cut_off_before_it_was_killed() {
 /// The kernel frees the memory of a process before it closes its sockets.
 #[test]
 fn a_primary_that_needs_seconds_to_end_is_replaced_within_a_second() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.run(5000);
     world.machines[0].is_paused = true;
     world.run(3000);
@@ -254,26 +256,27 @@ fn a_primary_that_needs_seconds_to_end_is_replaced_within_a_second() {
 /// The machines 3 and 6 are the replicas.
 #[test]
 fn all_nodes_learn_at_once_that_a_replica_has_its_first_write() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.run(5000);
     restart_without_position(&mut world, 0);
-    world.machines[0].writes_paused_until_ms = u64::MAX;
-    world.run(12_000);
+    world.clients.are_trails_paused = true;
+    // The first PING would be a write, too.
+    world.run(8000);
     let id = world.id_of(3);
     let offer_count = |world: &World| {
         let others = world.running().filter(|(other, _)| *other != 3);
         others.filter(|(_, state)| state.find(&id).is_some_and(|key| state.node(key).offset > 0)).count()
     };
     assert_eq!(offer_count(&world), 0);
-    world.machines[0].writes_paused_until_ms = 0;
+    world.clients.are_trails_paused = false;
     world.run(500);
     assert_eq!(offer_count(&world), 5);
 }
 
 #[test]
 fn only_one_of_two_manual_failovers_succeeds() {
-    for (seed, gap_ms) in SEEDS.zip([0, 3, 10, 30, 90]) {
-        let mut world = World::new(seed, 9, &settings(TIMEOUT_MS));
+    for (seed, gap_ms) in cases(3, SEEDS.zip([0, 3, 10, 30, 90])) {
+        let mut world = World::new(seed, 9, &config(TIMEOUT_MS));
         world.create_cluster(3, 2);
         world.run(1000);
         let epoch = world.running().map(|(_, state)| state.current_epoch()).max().unwrap();
@@ -291,48 +294,51 @@ fn only_one_of_two_manual_failovers_succeeds() {
 
 #[test]
 fn a_primary_without_a_log_syncs_its_restarted_replica_before_it_stops() {
-    // The replica has not connected yet, waits for its full sync, or receives it.
-    for (seed, delay_ms) in SEEDS.zip([20, 300, 1000, 4000, 5400]) {
-        let mut world = small_cluster(seed, &Settings { has_log: false, ..settings(TIMEOUT_MS) });
+    // The replica has not connected yet, or receives its full sync.
+    for (seed, delay_ms) in cases(3, SEEDS.zip([20, 300, 1000, 4000, 5400])) {
+        let mut world = small_cluster(seed, &Config { appendonly: false, ..config(TIMEOUT_MS) });
         world.run(5000);
+        world.full_sync_ms = FULL_SYNC_MS;
         restart(&mut world, 3, 50);
         world.run(delay_ms);
         stop(&mut world, 0);
-        let acknowledged = content(&world, 0);
+        let acknowledged = world.content(0);
         assert_served_by(&mut world, 3, acknowledged);
     }
 }
 
 #[test]
 fn a_primary_stops_at_once_if_its_replica_has_ended() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.kill(3);
     world.run(100);
     world.terminate(0);
-    world.run_until(600, |world| world.machines[0].state.is_none());
+    world.run_until(600, |world| !world.runs(0));
 }
 
 /// The machines 3 and 6 are the replicas. Machine 6 has a high offset from the time before the restart.
 #[test]
 fn a_high_offset_of_an_old_history_does_not_win_the_election() {
-    for seed in SEEDS {
-        let mut world = World::new(seed, 9, &settings(TIMEOUT_MS));
+    for seed in cases(1, SEEDS) {
+        let mut world = World::new(seed, 9, &config(TIMEOUT_MS));
         world.create_cluster(3, 2);
         world.run(30_000);
         world.network.cut.extend([(0, 6), (6, 0)]);
         restart_without_position(&mut world, 0);
         world.run(10_000);
         world.machines[0].is_paused = true;
-        let replicated = content(&world, 3);
-        assert!(world.machines[6].data.offset > world.machines[3].data.offset);
+        let replicated = world.content(3);
+        assert!(world.offset(6) > world.offset(3));
         assert_served_by(&mut world, 3, replicated);
     }
 }
 
 #[test]
 fn a_restarted_replica_replaces_a_lost_primary_only_with_validity_factor_0() {
-    for (replica_validity_factor, has_log, takes_over) in [(0, true, true), (10, true, false), (0, false, false)] {
-        let mut world = small_cluster(1, &Settings { replica_validity_factor, has_log, ..settings(2000) });
+    for (cluster_replica_validity_factor, appendonly, takes_over) in
+        [(0, true, true), (10, true, false), (0, false, false)]
+    {
+        let mut world = small_cluster(1, &Config { cluster_replica_validity_factor, appendonly, ..config(2000) });
         world.run(3000);
         world.kill(3);
         world.kill(0);
@@ -340,13 +346,13 @@ fn a_restarted_replica_replaces_a_lost_primary_only_with_validity_factor_0() {
         world.run(1800);
         assert!(is_replica(&world, 3), "the primary has the node timeout to return");
         world.run(10_000);
-        assert_eq!(world.accepts_writes(3), takes_over, "{replica_validity_factor} {has_log}");
+        assert_eq!(world.accepts_writes(3), takes_over, "{cluster_replica_validity_factor} {appendonly}");
     }
 }
 
 #[test]
 fn all_nodes_learn_at_once_that_a_replica_lacks_the_data_of_its_new_shard() {
-    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    let mut world = small_cluster(1, &config(TIMEOUT_MS));
     world.run(10_000);
     let (replica, primary) = (world.id_of(3), world.id_of(1));
     let offer_count = |world: &World| {
@@ -357,6 +363,6 @@ fn all_nodes_learn_at_once_that_a_replica_lacks_the_data_of_its_new_shard() {
     world.administer(3, |state| state.replicate(&primary, false)).unwrap();
     world.run(20);
     assert_eq!(offer_count(&world), 0);
-    world.run_until(10_000, |world| world.machines[3].data.is_synced());
+    world.run_until(10_000, |world| world.is_synced(3));
     world.run_until(200, |world| offer_count(world) == 5);
 }

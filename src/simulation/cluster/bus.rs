@@ -1,4 +1,4 @@
-//! The simulated network: connections between machines, delays and interruptions. As in TCP, messages of one connection
+//! The connections of the cluster bus: delays and interruptions. As in TCP, messages of one connection
 //! keep their order, and messages that cannot arrive wait until the network works again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,7 @@ use crate::cluster::message::{Body, Message};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::step::{Input, LinkId, PeerAddress};
 use crate::cluster::{ClusterState, wire};
+use crate::engine::cluster::actions::LinkTask;
 use crate::types::peer::Product;
 
 /// An attempt to connect to a machine that does not answer fails after this time.
@@ -52,6 +53,10 @@ pub struct Network {
 }
 
 impl Network {
+    pub(super) fn latency_ms(&self, from: MachineId, to: MachineId) -> u64 {
+        self.latencies_ms.get(&(from, to)).copied().unwrap_or(LATENCY_MS)
+    }
+
     /// Returns the message as the receiver decodes it.
     fn transfer(&mut self, from: End, to: End, message: &Message) -> Message {
         if self.skips_encoding || from.0.min(to.0) >= ENCODING_MACHINES {
@@ -71,11 +76,22 @@ impl World {
         self.network.cut.contains(&(one, other)) || self.network.cut.contains(&(other, one))
     }
 
-    fn latency_ms(&self, from: MachineId, to: MachineId) -> u64 {
-        self.network.latencies_ms.get(&(from, to)).copied().unwrap_or(LATENCY_MS)
+    pub(super) fn run_link_task(&mut self, id: MachineId, task: LinkTask) {
+        match task {
+            LinkTask::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
+            LinkTask::Disconnect(link) => self.close((id, link)),
+            LinkTask::Send { links, message } => {
+                self.check_vote(id, &message);
+                self.send_message(id, &links, &message);
+            }
+            LinkTask::ForceFailover(replica) => {
+                self.process(id).expect("a running process").node.force_failover(replica)
+            }
+            LinkTask::SendPublished => unreachable!("only the driver of the server sends this task"),
+        }
     }
 
-    pub fn connect(&mut self, from: End, ip: &str, hostname: &str) {
+    fn connect(&mut self, from: End, ip: &str, hostname: &str) {
         // A hostname contains the number of a machine, which stays the same if the address changes.
         let by_hostname = || hostname.strip_prefix("machine-")?.parse().ok();
         let to = if ip.is_empty() { by_hostname() } else { self.machine_at(ip) };
@@ -83,12 +99,12 @@ impl World {
             let failed = Input::Disconnected { link: from.1, refused: false };
             return self.schedule(CONNECT_TIMEOUT_MS, Event::Input(from.0, failed));
         };
-        self.schedule(self.latency_ms(from.0, to), Event::Arrive { from, to });
+        self.schedule(self.network.latency_ms(from.0, to), Event::Arrive { from, to });
     }
 
-    pub fn arrive(&mut self, from: End, to: MachineId) {
-        let latency_ms = self.latency_ms(to, from.0);
-        if self.machines[to].state.is_none() {
+    pub(super) fn arrive(&mut self, from: End, to: MachineId) {
+        let latency_ms = self.network.latency_ms(to, from.0);
+        if !self.runs(to) {
             let refused = Input::Disconnected { link: from.1, refused: true };
             return self.schedule(latency_ms, Event::Input(from.0, refused));
         }
@@ -100,7 +116,7 @@ impl World {
     }
 
     /// Closes a connection at one end. The other end notices this later.
-    pub fn close(&mut self, end: End) {
+    fn close(&mut self, end: End) {
         let Some(peer) = self.network.peers.remove(&end) else { return };
         self.network.peers.remove(&peer);
         for end in [end, peer] {
@@ -109,7 +125,8 @@ impl World {
             self.network.heartbeats.remove(&end);
         }
         let closed = Input::Disconnected { link: peer.1, refused: false };
-        let delay_ms = if self.is_cut(end.0, peer.0) { CLOSE_TIMEOUT_MS } else { self.latency_ms(end.0, peer.0) };
+        let delay_ms =
+            if self.is_cut(end.0, peer.0) { CLOSE_TIMEOUT_MS } else { self.network.latency_ms(end.0, peer.0) };
         if !self.is_cut(end.0, peer.0) {
             self.schedule(delay_ms, Event::Input(peer.0, Input::EndOfStream(peer.1)));
         }
@@ -127,7 +144,7 @@ impl World {
     /// Ends the connections that other machines still hold to an ended process, as a reset packet of its kernel does.
     pub fn reset_connections_to(&mut self, ended: MachineId) {
         let ip = self.machines[ended].ip.clone();
-        let ends_of = |(id, state): (MachineId, &ClusterState)| {
+        let ends_of = |(id, state): (MachineId, ClusterState)| {
             let node = state.nodes().map(|(_, node)| node).find(|node| node.address.ip == ip);
             node.into_iter().flat_map(|node| [node.link, node.inbound_link]).flatten().map(|link| (id, link)).collect()
         };
@@ -149,7 +166,7 @@ impl World {
         }
     }
 
-    pub fn send(&mut self, from: MachineId, links: &[LinkId], message: &Message) {
+    fn send_message(&mut self, from: MachineId, links: &[LinkId], message: &Message) {
         let mut message = message.clone();
         message.header.product = if self.network.looks_like_redis { Product::Unknown } else { Product::Cairn };
         if let Some(valkey) = &self.machines[from].valkey {
@@ -176,7 +193,7 @@ impl World {
     fn deliver(&mut self, from: End, to: End, message: Message) {
         let peer =
             PeerAddress { remote_ip: self.machines[from.0].ip.clone(), local_ip: self.machines[to.0].ip.clone() };
-        let latency_ms = self.latency_ms(from.0, to.0);
+        let latency_ms = self.network.latency_ms(from.0, to.0);
         let random_ms = self.rng.below(latency_ms + 1);
         let earliest_ms = self.network.arrivals_ms.get(&from).copied().unwrap_or(0);
         let at_ms = (self.now_ms + latency_ms + random_ms).max(earliest_ms);
