@@ -81,6 +81,10 @@ impl Clients {
         self.waiting.iter().any(|request| request.write == Some(write))
     }
 
+    pub fn waits_on(&self, machine: MachineId) -> bool {
+        self.waiting.iter().any(|request| request.machine == machine)
+    }
+
     pub fn assert_all_answered(&self) {
         if let Some(Request { machine, endpoint, .. }) = self.waiting.first() {
             panic!("machine {machine} holds a reply back, after: {}", endpoint.output().escape_ascii());

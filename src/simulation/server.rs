@@ -353,6 +353,8 @@ impl ServerState {
     /// Makes the log durable, if there is one.
     pub fn sync_log(&self) {
         self.service.current_log().inspect(|log| log.journal.sync().expect("the disk has no faults"));
+        // The thread that syncs may wake the waiting clients only after the next run.
+        self.engine.clients.all().iter().for_each(|client| client.wake());
     }
 
     fn new_socket(&self) -> (Endpoint, UnixStream) {

@@ -316,6 +316,7 @@ impl StorageFile for DiskFile {
         Some(&self.file)
     }
 
+    // SAFETY: the caller fulfils the contract of the trait.
     unsafe fn map_again(&self, mapping: &Mapping) -> io::Result<()> {
         let (address, fd) = (mapping.address_of(0).cast_mut().cast(), self.file.as_raw_fd());
         let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_FIXED);

@@ -48,8 +48,6 @@ pub trait EffectSink: Send + Sync {
     fn wake_when_durable(&self, ticket: u64, waker: &Waker);
     /// Waits until all effects so far are on the disk.
     fn make_durable(&self) -> Result<(), JournalError>;
-    /// Makes the log fail permanently, because the memory has a change that cannot be stored.
-    fn fail(&self, reason: &str);
     /// Reserves space for effects of this size. Replaces the earlier reservation of the lane.
     fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError>;
     /// Frees the reserved space that the effects have not used. A log without files does nothing.
@@ -127,10 +125,6 @@ impl<T: MemorySink> EffectSink for T {
         Ok(())
     }
 
-    fn fail(&self, reason: &str) {
-        unreachable!("only a log with files fails: {reason}");
-    }
-
     fn reserve(&self, _: usize, _: usize, _: Purpose) -> Result<(), JournalError> {
         Ok(())
     }
@@ -206,10 +200,6 @@ impl EffectSink for Journal {
         let ticket = Journal::ticket(self);
         while !self.wait_until_durable(ticket, Duration::from_secs(60))? {}
         Ok(())
-    }
-
-    fn fail(&self, reason: &str) {
-        Journal::fail(self, reason);
     }
 
     fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {

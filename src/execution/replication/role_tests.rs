@@ -147,10 +147,6 @@ impl EffectSink for PausingLog {
         self.1.make_durable()
     }
 
-    fn fail(&self, reason: &str) {
-        self.1.fail(reason);
-    }
-
     fn ticket(&self) -> u64 {
         self.1.ticket()
     }

@@ -214,10 +214,6 @@ impl EffectSink for RecordBuffer {
         self.journal.make_durable()
     }
 
-    fn fail(&self, reason: &str) {
-        self.journal.fail(reason);
-    }
-
     fn ticket(&self) -> u64 {
         self.journal.ticket()
     }

@@ -281,10 +281,6 @@ impl EffectSink for RecordingSink {
         self.journal.make_durable()
     }
 
-    fn fail(&self, reason: &str) {
-        self.journal.fail(reason);
-    }
-
     fn reserve(&self, lane: usize, bytes: usize, purpose: Purpose) -> Result<(), JournalError> {
         // Refuse every third rest, because the simulated disk is rarely full in the middle of a transaction.
         if purpose == Purpose::Rest && self.late_reservations.fetch_add(1, Ordering::Relaxed) % 3 == 1 {

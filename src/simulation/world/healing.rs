@@ -34,6 +34,12 @@ impl World {
             assert!(is_connected, "a replica never gets a link");
             let version = self.write(self.primary, WriteKind::Single);
             self.deliver_all(|_, _| true);
+            // The reply to a flush that removes an index waits for the disk.
+            for id in self.ids() {
+                if self.clients.waits_on(id) {
+                    self.act(id, Server::sync_log);
+                }
+            }
             if self.coverage.crashes > crashes {
                 continue;
             }
