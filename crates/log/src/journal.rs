@@ -217,7 +217,7 @@ impl Journal {
     #[inline]
     pub fn append(&self, lane: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
         let effect_bytes = record::effect_bytes(change.arguments);
-        self.append_bytes(lane, record::record_bytes(effect_bytes), |into, epoch| {
+        self.append_records(lane, 1, record::record_bytes(effect_bytes), |into, epoch| {
             record::write(into, change.header(0), change.arguments, effect_bytes, epoch);
         })
     }
@@ -225,16 +225,22 @@ impl Journal {
     /// Appends the changes of one transaction. After a crash, recovery finds all of these changes or none. The caller
     /// holds the locks of all their slots.
     pub fn append_transaction(&self, lane: usize, parts: &TransactionBuffer) -> Result<(), JournalError> {
-        self.append_bytes(lane, parts.bytes(), |into, epoch| parts.write(into, epoch))
+        self.append_records(lane, parts.len(), parts.bytes(), |into, epoch| parts.write(into, epoch))
     }
 
     #[inline]
-    fn append_bytes(&self, lane: usize, bytes: usize, write: impl FnOnce(&mut [u8], u64)) -> Result<(), JournalError> {
+    fn append_records(
+        &self,
+        lane: usize,
+        count: usize,
+        bytes: usize,
+        write: impl FnOnce(&mut [u8], u64),
+    ) -> Result<(), JournalError> {
         let core = &*self.core;
         if core.health.has_failed() {
             return Err(JournalError::Failed);
         }
-        let appended = core.lanes[lane].0.lock().append(core, bytes, write);
+        let appended = core.lanes[lane].0.lock().append(core, count, bytes, write);
         appended.map_err(|error| core.fail(&format!("a change is in memory but not in the log: {error}")))?;
         if core.health.has_lost_stores() { Err(core.handle_lost_stores()) } else { Ok(()) }
     }

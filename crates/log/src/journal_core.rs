@@ -28,7 +28,7 @@ use super::segment::{
     PREALLOCATE_STEP_BYTES, Preallocation, SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter,
     segment_file_name, spare_file_name,
 };
-use super::space::{JournalDebt, Purpose, SpaceAccount};
+use super::space::{JournalDebt, Purpose, SHORT_RECORD_BYTES, SpaceAccount};
 use super::storage::{Storage, StorageFile};
 use cairn_base::clock;
 use cairn_base::random::Rng;
@@ -201,6 +201,7 @@ impl JournalCore {
                 debt.unbacked_bytes += file.unbacked_bytes(used_end as u64);
             }
             debt.record_bytes += (reserved_end - SEGMENT_HEADER_BYTES) as u64;
+            debt.record_count += (segment.change_count() + (reserved_end - end) / SHORT_RECORD_BYTES) as u64;
         }
         self.space.update(debt);
     }

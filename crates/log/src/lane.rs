@@ -124,13 +124,20 @@ impl Lane {
         self.has_changes
     }
 
-    /// Appends changes of `bytes` bytes. After an error, nothing was appended.
+    /// Appends `count` changes, which have `bytes` bytes together. After an error, nothing was appended.
     #[inline]
-    pub fn append(&mut self, core: &JournalCore, bytes: usize, write: impl FnOnce(&mut [u8], u64)) -> io::Result<()> {
+    pub fn append(
+        &mut self,
+        core: &JournalCore,
+        count: usize,
+        bytes: usize,
+        write: impl FnOnce(&mut [u8], u64),
+    ) -> io::Result<()> {
         let is_fast = self.fits_fast_path(core, bytes);
         if !is_fast {
             self.make_room(core, bytes, Purpose::Reclaim)?;
         }
+        self.writer.count_changes(count);
         self.writer.append(bytes, write);
         if !is_fast {
             // This change may have used the headroom.

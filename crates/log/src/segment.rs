@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::record::{self, NUMBER_MAX, Record};
+use super::space::SHORT_RECORD_BYTES;
 use super::storage::{Mapping, Storage, StorageFile};
 
 pub const SEGMENT_HEADER_BYTES: usize = 64;
@@ -283,6 +284,8 @@ pub struct Segment {
     previous: u64,
     segment_file: SegmentFile,
     end: AtomicUsize,
+    /// Number of appended changes. For a recovered segment, an estimate that assumes short records.
+    change_count: AtomicUsize,
     /// All bytes before this offset are durable.
     synced_end: AtomicUsize,
     sealed: AtomicBool,
@@ -297,6 +300,10 @@ pub struct Segment {
 impl Segment {
     pub fn number(&self) -> u64 {
         self.segment_file.number
+    }
+
+    pub(crate) fn change_count(&self) -> usize {
+        self.change_count.load(Ordering::Relaxed)
     }
 
     pub fn lane(&self) -> u32 {
@@ -591,6 +598,7 @@ impl UncheckedSegment {
             lane: info.lane,
             previous: info.previous,
             end: AtomicUsize::new(info.end),
+            change_count: AtomicUsize::new(info.end / SHORT_RECORD_BYTES),
             synced_end: AtomicUsize::new(if info.is_synced { info.end } else { 0 }),
             sealed: AtomicBool::new(true),
             generation: AtomicU64::new(0),
@@ -680,6 +688,7 @@ impl SegmentWriter {
             previous,
             segment_file: file,
             end: AtomicUsize::new(SEGMENT_HEADER_BYTES),
+            change_count: AtomicUsize::new(0),
             synced_end: AtomicUsize::new(0),
             sealed: AtomicBool::new(false),
             generation: AtomicU64::new(generation),
@@ -729,6 +738,11 @@ impl SegmentWriter {
         write(unsafe { self.segment.segment_file.mapping.bytes_mut(self.end..end) }, self.segment.segment_file.number);
         self.end = end;
         self.segment.end.store(end, Ordering::Release);
+    }
+
+    #[inline]
+    pub(crate) fn count_changes(&mut self, count: usize) {
+        self.segment.change_count.store(self.segment.change_count() + count, Ordering::Relaxed);
     }
 
     /// Marks the segment as complete. Nothing can be appended afterwards.

@@ -35,8 +35,8 @@ const REMOVAL_FLOOR_STEPS: u64 = 3;
 const GROWTH_FLOOR_STEPS: u64 = 2;
 /// Space that temporary files leave for new writes.
 const TEMPORARY_MARGIN_BYTES: u64 = 64 << 20;
-/// Length of a short record. Each record may be the first one of its slot.
-const SHORT_RECORD_BYTES: u64 = 64;
+/// Assumed length of records whose number is unknown.
+pub(crate) const SHORT_RECORD_BYTES: usize = 64;
 /// With less space for writes, the log saves space instead of time.
 pub const SCARCE_BYTES: u64 = 256 << 20;
 
@@ -66,6 +66,8 @@ pub enum Purpose {
 pub(crate) struct JournalDebt {
     /// Length of the records and of the large reservations.
     pub record_bytes: u64,
+    /// Number of these records. Each may be the first one of its slot.
+    pub record_count: u64,
     /// Preallocated and unsynced bytes for which the file system has reserved no space, because it copies on write.
     pub unbacked_bytes: u64,
 }
@@ -166,7 +168,7 @@ impl SpaceAccount {
 
     /// Returns the space that a checkpoint needs beside the copy of the records.
     fn overhead_bytes(&self, totals: &Totals) -> u64 {
-        let new_logs = totals.empty_slots.min(totals.journal.record_bytes / SHORT_RECORD_BYTES);
+        let new_logs = totals.empty_slots.min(totals.journal.record_count);
         totals.journal.unbacked_bytes
             + (new_logs * UNIT_BYTES).min(self.kept_bytes_max)
             + totals.largest_slot_bytes.min(self.kept_bytes_max)

@@ -207,6 +207,17 @@ fn a_checkpoint_whose_space_was_taken_still_compacts_the_last_slots() {
 }
 
 #[test]
+fn each_record_counts_as_at_most_one_new_slot_log() {
+    let mut log = TestLog::open(new_disk(false));
+    (0..10).for_each(|key| log.change(key, Some(50_000)).unwrap());
+    let space = log.journal.space();
+    log.journal.update_account();
+    let totals = space.totals.lock();
+    assert!(totals.journal.record_bytes > 500_000);
+    assert_eq!(space.overhead_bytes(&totals), 10 * UNIT_BYTES);
+}
+
+#[test]
 fn the_large_reservations_of_all_lanes_count_together() {
     for copies_on_write in [false, true] {
         let log = TestLog::open(new_disk(copies_on_write));
@@ -269,7 +280,7 @@ fn temporary_files_leave_the_debt_and_files_of_effects_pay_for_their_copy() {
     const MB: u64 = 1 << 20;
     let disk = new_disk(false);
     let account = SpaceAccount::open(Arc::new(disk.clone()), 0).unwrap();
-    account.update(JournalDebt { record_bytes: 100 * MB, unbacked_bytes: 0 });
+    account.update(JournalDebt { record_bytes: 100 * MB, ..JournalDebt::default() });
     disk.set_capacity(240 * MB);
     assert!(account.claim(Purpose::Temporary, 80 * MB).is_err());
     let file = account.claim_effect_file(70 * MB).unwrap();
