@@ -5,6 +5,7 @@
 //! state, and no other client has seen the changes. The undo loads the changed slots from the log, and drops the effects.
 //!
 //! The undo restores only the slots and the catalog. It cannot take back messages or keyspace events that were sent.
+//! The keys that are ready for blocked clients stay, because earlier commands may have added some. Each is checked again.
 
 use std::collections::BTreeMap;
 
@@ -63,8 +64,6 @@ fn undo(cx: &mut Cx<'_>, mut sequences: BTreeMap<SlotId, u64>) -> Result<(), Und
     }
     catalog_sequence.inspect(|sequence| cx.keyspace.slots.slot(SlotId::CATALOG).set_sequence(*sequence));
     cx.keyspace.pending_effects.discard();
-    // The undone writes must not wake blocked clients.
-    cx.keyspace.notifications.take_ready_keys();
     for (id, sequence) in sequences {
         let dbs = loaded.recv().unwrap_or_else(|_| Err("an internal error has interrupted an undo".into()));
         let dbs = dbs.unwrap_or_else(|reason| {

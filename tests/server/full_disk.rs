@@ -259,6 +259,19 @@ fn deleting_keys_frees_a_disk_that_they_have_filled() {
     assert_eq!(client.run("DBSIZE"), Reply::Integer(counts[1] as i64));
 }
 
+#[test]
+fn keys_are_evicted_on_a_full_disk() {
+    let Some(disk) = small_disk("keys_are_evicted_on_a_full_disk", IMAGE_BYTES) else { return };
+    let (messages, arguments) = (DataDirectory::new(), arguments(&disk.path("")));
+    let server = Server::start_on(&messages, &arguments.each_ref().map(String::as_str));
+    let (mut client, mut counts) = (server.client(), [0; WRITERS]);
+    write_until_full(&server, &mut counts);
+    disk.fill_up_to(0);
+    check(&mut client, "CONFIG SET maxmemory-policy allkeys-lru maxmemory 20mb => +OK");
+    wait_until("writes work", || !client.command(&["SET", "large", &"v".repeat(2 << 20)]).is_error());
+    assert!(client.info("stats", "evicted_keys").parse::<usize>().unwrap() > counts.iter().sum::<usize>() / 3);
+}
+
 /// If clients write the same keys again and again, the log must not fill the disk with old values.
 #[test]
 fn a_log_does_not_fill_its_own_disk() {
@@ -911,4 +924,32 @@ fn a_mistake_can_be_undone_although_the_disk_was_full() {
         tool.join().expect("the tool has run").expect(0, "Restored 501 keys");
     });
     assert_eq!(client.run("DEBUG DIGEST"), digest, "after {count} writes");
+}
+
+#[test]
+fn an_undo_keeps_the_wake_up_of_an_earlier_blocked_client() {
+    let Some(disk) = small_disk("an_undo_keeps_the_wake_up", 256 << 20) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    client.command(&["RPUSH", "{a}hidden", "small", &"v".repeat(20 << 20)]);
+    compact_log(&mut client);
+    disk.fill_up_to(55 << 20);
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+    let mut count = 0;
+    let [mut first, mut undone, mut chained] =
+        ["BLMOVE a {z}1 LEFT LEFT 0", "BLMOVE a {z}2 LEFT LEFT 0", "BLPOP {z}1 0"].map(|line| {
+            let mut blocked = server.client();
+            blocked.send_line(line);
+            count += 1;
+            wait_until("the client waits", || client.info("clients", "blocked_clients") == count.to_string());
+            blocked
+        });
+    check(&mut client, "RENAME {a}hidden a => +OK");
+    assert_eq!(first.reply(), Reply::bulk("small"));
+    assert!(undone.reply().is_error());
+    // The log may still refuse writes. Then the element must stay.
+    let has_popped = !chained.reply().is_error();
+    assert_eq!(client.run("LLEN {z}1"), Reply::Integer(i64::from(!has_popped)));
+    check(&mut client, "LLEN a => :1");
 }

@@ -168,7 +168,7 @@ impl Evictor {
         }
         engine.memory.over_limit_timer.start();
         let is_forbidden = config.maxmemory_policy == MaxmemoryPolicy::Noeviction || config.import_mode;
-        let mut result = if is_forbidden || sink.is_some_and(|sink| !sink.is_running()) {
+        let mut result = if is_forbidden || sink.is_some_and(|sink| !sink.is_running() && sink.has_failed()) {
             EvictionResult::Failed
         } else {
             let clock = engine.keyspace.access_clock(now_ms);
