@@ -466,7 +466,7 @@ impl LogStore {
 }
 
 fn unreadable(reason: String) -> String {
-    format!("{}: {reason}. `cairn restore` makes a data directory without them", catalog::UNREADABLE)
+    format!("{}: {reason}. `cairn check DIR --repair --drop-damaged` removes them", catalog::UNREADABLE)
 }
 
 fn bytes_to_load(version: &TablespaceVersion, recovered: &RecoveredJournal) -> u64 {
