@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::backup::{backup, moment, restore};
 use crate::replication::wait_for_link;
-use crate::support::{DataDirectory, Reply, Server, check, server_binary, wait_until};
+use crate::support::{DataDirectory, Reply, Server, check, preloaded_library, server_binary, wait_until};
 use crate::tool::{Directory, cairn};
 
 const DAY_SECONDS: i64 = 24 * 3600;
@@ -16,16 +16,13 @@ struct Clocks(DataDirectory);
 impl Clocks {
     fn new() -> Clocks {
         let directory = DataDirectory::new();
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/clock_steps.c");
-        let built =
-            Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(directory.path("steps.so")).status();
-        assert!(built.expect("cc").success());
+        preloaded_library("clock_steps", &directory);
         Clocks(directory)
     }
 
     fn start(&self, arguments: &[&str]) -> Server {
         let mut command = Command::new(server_binary());
-        command.env("LD_PRELOAD", self.0.path("steps.so"));
+        command.env("LD_PRELOAD", self.0.path("clock_steps.so"));
         command.envs(["SYSTEM_STEP", "SUSPEND_STEP"].map(|name| (name, self.0.path(name))));
         Server::start_command(command, None, arguments)
     }

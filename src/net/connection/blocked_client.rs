@@ -15,7 +15,7 @@ use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::pool::PoolCall;
 use crate::execution::Refusal;
 use crate::execution::registry;
-use crate::execution::spec::SCANS_SLOTS;
+use crate::execution::spec::{SCANS_SLOTS, WRITE};
 use crate::execution::{redirect, statistics};
 use crate::net::worker::WorkerShared;
 use crate::replication::acks::Dependency;
@@ -28,6 +28,11 @@ const READ_AHEAD_BYTES: usize = 1024;
 const UNBLOCKED_ERROR: ReplyError = ReplyError::new("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 const ROLE_CHANGED_ERROR: ReplyError =
     ReplyError::new("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)");
+
+/// Returns true if the command writes. Such a command can change data before it waits, as a large flush does.
+fn is_write(command: u16) -> bool {
+    registry::all()[usize::from(command)].has(WRITE)
+}
 
 impl Connection {
     /// Returns true if the client is still blocked. If the wait has ended, writes the reply and returns false.
@@ -157,7 +162,8 @@ impl Connection {
         if let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on {
             statistics::record_unblocked(worker, &self.session, blocked_client, 0, text.len());
         }
-        self.unblock(worker, &text, false);
+        let is_job = matches!(self.session.blocked_on, Some(BlockedOn::Job(_)));
+        self.unblock(worker, &text, is_job && is_write(self.handle.last_command.load(Ordering::Relaxed)));
         // Poll the task again to send the reply.
         cx.waker().wake_by_ref();
         false
@@ -182,7 +188,7 @@ impl Connection {
         }
         statistics::record_pool_call(worker, &self.session, call, outcome.nanos, reply.len());
         let is_closing = self.close_if_over_limit(&mut reply, worker);
-        self.end_wait(worker, reply.len(), false);
+        self.end_wait(worker, reply.len(), is_write(call.command));
         self.queue_owned_output(reply, worker);
         self.claim_reply_memory(worker);
         cx.waker().wake_by_ref();

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::DataDirectory;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     /// The tested server. CAIRN_TEST_SERVER can name another binary.
@@ -54,6 +56,14 @@ impl Program {
 /// Returns the path of the tested binary.
 pub fn server_binary() -> PathBuf {
     named_by("CAIRN_TEST_SERVER").unwrap_or_else(|| env!("CARGO_BIN_EXE_cairn-server").into())
+}
+
+/// Compiles `tests/server/NAME.c` to `NAME.so` in the directory, for LD_PRELOAD. Returns the path of the library.
+pub fn preloaded_library(name: &str, directory: &DataDirectory) -> PathBuf {
+    let source = format!("{}/tests/server/{name}.c", env!("CARGO_MANIFEST_DIR"));
+    let library = directory.path(&format!("{name}.so"));
+    assert!(Command::new("cc").args(["-shared", "-fPIC", &source, "-o"]).arg(&library).status().expect("cc").success());
+    library
 }
 
 /// Returns the path in an environment variable, unless the variable is missing or empty.
