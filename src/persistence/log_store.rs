@@ -273,7 +273,12 @@ impl LogStore {
         keep_from_ms: u64,
         pacer: &mut dyn Pacer,
     ) -> Result<CheckpointOutcome, String> {
-        self.run_checkpoint(compact_all, keep_from_ms, pacer).map_err(|error| error.to_string())
+        let outcome = self.run_checkpoint(compact_all, keep_from_ms, pacer);
+        let checkpointer = self.checkpointer.lock();
+        if checkpointer.is_some() {
+            self.journal.restore_reserve_file();
+        }
+        outcome.map_err(|error| error.to_string())
     }
 
     fn run_checkpoint(
@@ -284,6 +289,8 @@ impl LogStore {
     ) -> io::Result<CheckpointOutcome> {
         let mut checkpointer = self.checkpointer.lock();
         let Some(checkpointer) = &mut *checkpointer else { return Ok(CheckpointOutcome::default()) };
+        // Other programs can take the space of the reserve file. So the same work does not use it twice.
+        let may_use_reserve = self.journal.has_new_changes() || !checkpointer.has_lacked_space();
         let segments = match self.journal.rotate() {
             // The disk has no space for new segments. So only the slot logs are compacted, which frees space. The next
             // checkpoint rotates the journal.
@@ -292,8 +299,8 @@ impl LogStore {
         };
         let options = CheckpointOptions { segments: &segments, compact_all, keep_from_ms };
         let mut outcome = checkpointer.run(&options, &*self.journal, pacer);
-        // Free the space of the reserve file and retry. The preallocator creates the file again when there is space.
         if outcome.as_ref().map_or_else(is_disk_full, CheckpointOutcome::has_space_problem)
+            && may_use_reserve
             && self.journal.delete_reserve_file()
         {
             outcome = checkpointer.run(&options, &*self.journal, pacer);

@@ -260,6 +260,23 @@ fn deleting_keys_frees_a_disk_that_they_have_filled() {
 }
 
 #[test]
+fn a_flush_frees_a_disk_that_another_program_fills_again_and_again() {
+    let Some(disk) = small_disk("a_flush_frees_a_disk", LARGER_IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8")]);
+    let mut client = server.client();
+    check(&mut client, "DEBUG POPULATE 600 key 100000 => +OK");
+    compact_log(&mut client);
+    disk.fill_up_to(0);
+    write_until_refused(&mut client, 0, 0, &AtomicBool::new(false));
+    for _ in 0..3 {
+        std::thread::sleep(Duration::from_secs(1));
+        disk.fill_up_to(0);
+    }
+    assert_flush_frees_space(&mut client);
+}
+
+#[test]
 fn keys_are_evicted_on_a_full_disk() {
     let Some(disk) = small_disk("keys_are_evicted_on_a_full_disk", IMAGE_BYTES) else { return };
     let (messages, arguments) = (DataDirectory::new(), arguments(&disk.path("")));

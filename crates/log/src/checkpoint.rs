@@ -276,6 +276,11 @@ impl Checkpointer {
         }
     }
 
+    /// Returns true if the last checkpoint lacked disk space.
+    pub fn has_lacked_space(&self) -> bool {
+        self.has_lacked_space
+    }
+
     pub fn with_piece_limits(self, piece_limits: PieceLimits) -> Checkpointer {
         Checkpointer { piece_limits, ..self }
     }

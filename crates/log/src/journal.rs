@@ -349,8 +349,8 @@ impl Journal {
         self.core.delete_spare_files();
     }
 
-    /// Takes the space of the reserve file back after a start on a full disk, before other programs take it. Recovery
-    /// has removed the file.
+    /// Takes the space of the reserve file back on a full disk, before other programs take it. Recovery or a
+    /// checkpoint may have removed the file.
     pub fn restore_reserve_file(&self) {
         if !self.is_running() {
             // After an error, the file has the space that was free.
