@@ -40,6 +40,15 @@ impl ClusterState {
         self.find(id).ok_or_else(|| format!("{unknown} {id}"))
     }
 
+    /// Fails on a witness.
+    pub fn check_may_have_data(&self) -> AdminResult {
+        if self.settings.is_witness {
+            Err("This node has cluster-witness yes, so it takes no data.".into())
+        } else {
+            Ok(())
+        }
+    }
+
     /// CLUSTER MEET. Returns false if the address is invalid.
     pub fn meet(&mut self, ip: &str, port: u16, bus_port: u16) -> bool {
         let Ok(ip) = ip.parse::<IpAddr>() else { return false };
@@ -64,12 +73,14 @@ impl ClusterState {
         if self.my_primary() == Some(key) {
             return Err("Can't forget my master!".into());
         }
+        self.check_may_forget(key)?;
         self.forget(key, self.settings.forget_ms);
         Ok(())
     }
 
     /// CLUSTER REPLICATE. `has_keys` is true if this server has data.
     pub fn replicate(&mut self, id: &NodeId, has_keys: bool) -> AdminResult {
+        self.check_may_have_data()?;
         let key = self.find_known(id, "Unknown node")?;
         if key == self.myself {
             return Err("Can't replicate myself".into());
@@ -109,6 +120,9 @@ impl ClusterState {
 
     /// CLUSTER FAILOVER
     pub fn fail_over(&mut self, mode: FailoverMode) -> AdminResult {
+        if mode == FailoverMode::Takeover && self.myself().has_slots() && self.give_up_lost_voters() {
+            return Ok(());
+        }
         if self.myself().is_primary() {
             return Err("You should send CLUSTER FAILOVER to a replica".into());
         }
@@ -118,6 +132,7 @@ impl ClusterState {
             return Err("Master is down or failed, please use CLUSTER FAILOVER FORCE".into());
         }
         if mode == FailoverMode::Takeover {
+            self.give_up_lost_voters();
             self.bump_epoch();
             self.replace_primary(primary);
         } else {
@@ -175,6 +190,8 @@ impl ClusterState {
     /// Called if nodes.conf could not be written. The next attempt follows within a second.
     pub fn on_save_failed(&mut self) {
         self.has_recent_config = true;
+        // The leader counts its own disk for each step.
+        self.end_voter_change();
     }
 
     // ---- epochs -------------------------------------------------------------------------------------------------
@@ -210,6 +227,7 @@ impl ClusterState {
         self.slot_history.shard_removed_ms = 0;
         self.forgotten.clear();
         self.in_sync_sets.clear();
+        (self.voting, self.voter_change) = Default::default();
         self.leave_shard();
         if is_hard {
             (self.current_epoch, self.last_vote_epoch) = (0, 0);
@@ -259,8 +277,8 @@ impl ClusterState {
         self.is_ok
     }
 
-    pub fn voter_count(&self) -> usize {
-        self.voter_count
+    pub fn shard_count(&self) -> usize {
+        self.shard_count
     }
 
     pub fn message_counts(&self) -> &super::state::MessageCounts {

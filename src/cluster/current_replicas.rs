@@ -196,7 +196,7 @@ impl ClusterState {
         }
         let pending = self.replica_progress.withdrawals.iter().filter(|withdrawal| self.is_pending(withdrawal));
         self.replica_progress.withdrawals = pending.copied().chain(new).collect();
-        for link in self.connected_links(|_, node| node.is_voter() || node.primary == Some(self.myself)) {
+        for link in self.connected_links(|_, node| self.is_voter(node) || node.primary == Some(self.myself)) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }
     }
@@ -217,11 +217,9 @@ impl ClusterState {
         };
         let is_settled =
             |node: &Node| node.runs(Product::Cairn) && has_answered(node) || node.refused_since_ms.is_some();
-        let voters =
-            self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && node.runs(Product::Cairn));
         self.environment.now_ms <= since_ms + self.settings.node_timeout_ms
             && !self.find(&replica).is_some_and(|key| is_settled(self.node(key)))
-            && voters.filter(|(_, node)| !is_settled(node)).count() >= self.majority()
+            && self.is_majority(|key, node| key != self.myself && node.runs(Product::Cairn) && !is_settled(node))
     }
 
     /// Forgets what was true only for the old role of this node.

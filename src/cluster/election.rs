@@ -1,4 +1,4 @@
-//! A replica replaces its failed primary, if a majority of the primaries votes for it.
+//! A replica replaces its failed primary, if a majority of the voters votes for it.
 //!
 //! ```text
 //!          the primary has failed,
@@ -8,14 +8,19 @@
 //!   |                                 +------ not enough votes ----+                            epoch of the election
 //!   +--------- the primary works again ----------------------------+
 //! ```
-//! Each election has an epoch, and each primary votes once in an epoch. So at most one replica wins an election. The
+//! Each election has an epoch, and each voter votes once in an epoch. So at most one replica wins an election. The
 //! replica with the most data asks first. The other replicas wait, and give up when they learn of the new primary.
+//!
+//! A ping follows the vote request. Its answer shows that a voter has decided. So a candidate waits for voters with a
+//! slow disk, and soon notices if candidates of other shards have taken its votes. These then ask in the order of their ids.
+//!
+//! A candidate that is a voter gives itself the last vote that it needs. So its primary cannot answer it in between.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::failure::has_ended;
-use super::message::{Body, Header, Message, message_flag};
+use super::failure::{VOTE_MS, has_ended};
+use super::message::{Body, Header, HeartbeatKind, Message, message_flag};
 use super::node::{Node, NodeKey, flag};
 use super::position::ShardData;
 use super::state::ClusterState;
@@ -31,6 +36,14 @@ const RETRY_MS_MIN: u64 = 1000;
 /// Minimum time between two votes against the same failed primary. In this time, the winner of the first election
 /// announces itself. Otherwise a second replica could win in the next epoch, and both would accept writes for a moment.
 const VOTE_INTERVAL_MS: u64 = RETRY_MS_MIN * 9 / 10;
+/// Minimum time to wait for voters that have not decided.
+const SLOW_VOTE_MS: u64 = 4000;
+/// A vote and the pong after it use different connections. The vote may arrive this much later.
+const LATE_VOTE_MS: u64 = 20;
+/// Time that each earlier candidate of another shard gets for its election.
+const TURN_MS: u64 = 150;
+/// After this many elections that were lost to other candidates, the usual pauses apply.
+const QUICK_RETRIES_MAX: u32 = 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Election {
@@ -43,9 +56,12 @@ pub(super) struct Election {
     votes: BTreeSet<NodeKey>,
     /// True if the votes must include that of the primary. See `in_sync_votes`.
     needs_primary: bool,
+    asked_ms: u64,
     /// Deadline for the votes. Without a majority at this time, the election fails and starts again.
     retry_ms: u64,
+    /// Number of failed elections, without the `quick_retries`.
     attempts: u32,
+    quick_retries: u32,
     /// True if the log already says that the data is too old.
     has_logged_old_data: bool,
 }
@@ -58,6 +74,11 @@ impl Election {
 
     pub fn is_handover(&self) -> bool {
         self.is_asking() && self.needs_primary
+    }
+
+    /// Gives up the votes so far.
+    pub fn restart(&mut self) {
+        (self.epoch, self.start_ms) = (None, None);
     }
 }
 
@@ -93,10 +114,16 @@ impl ClusterState {
         // This node may have learned that another replica has more data.
         if self.election.epoch.is_none() && rank > self.election.rank {
             self.schedule_election(rank);
-        } else if now_ms < start_ms {
         } else if self.election.epoch.is_none() {
-            self.ask_for_votes(primary, is_manual);
-        } else if self.has_enough_votes(primary) {
+            // If this node has voted for another replica, that replica is probably about to win.
+            let after_vote_ms = if is_manual { 0 } else { self.node(primary).voted_ms + VOTE_MS };
+            if now_ms >= after_vote_ms.max(start_ms + TURN_MS * self.earlier_candidate_count()) {
+                self.ask_for_votes(primary, is_manual);
+            }
+        } else if self.has_enough_votes(primary, false) {
+            self.replace_primary(primary);
+        } else if let Some(epoch) = self.election.epoch.filter(|_| self.wins_with_own_vote(primary, is_manual)) {
+            self.last_vote_epoch = epoch;
             self.replace_primary(primary);
         } else {
             self.end_overdue_election(primary);
@@ -107,13 +134,35 @@ impl ClusterState {
         self.environment.obstacle.is_some_and(|obstacle| obstacle.forbids(takeover))
     }
 
-    /// Stops waiting for votes if their deadline has passed.
+    /// Returns the number of candidates of other shards that have just asked for votes, and have a lower id.
+    fn earlier_candidate_count(&self) -> u64 {
+        let (myself, now_ms) = (self.myself(), self.environment.now_ms);
+        let is_earlier = |node: &&Node| {
+            let has_asked = node.vote_request.is_some_and(|(_, asked_ms)| now_ms < asked_ms + VOTE_MS);
+            has_asked && node.is_replica() && node.id < myself.id && node.primary != myself.primary
+        };
+        self.nodes.values().filter(is_earlier).count() as u64
+    }
+
+    /// Stops waiting for votes if they will not come.
     fn end_overdue_election(&mut self, primary: NodeKey) {
-        if !self.election.is_asking() || self.environment.now_ms < self.election.retry_ms {
+        let Election { epoch: Some(epoch), asked_ms, retry_ms, ref votes, quick_retries, .. } = self.election else {
+            return;
+        };
+        let now_ms = self.environment.now_ms;
+        let may_vote = |node: &Node| {
+            let has_request = node.works() && node.is_connected && node.link_created_ms <= asked_ms;
+            has_request && (node.answered_ping_ms < asked_ms || now_ms < node.pong_received_ms + LATE_VOTE_MS)
+        };
+        let may_win = self.is_majority(|key, node| key == self.myself || votes.contains(&key) || may_vote(node));
+        let has_rival = |node: &Node| node.vote_request.is_some_and(|(other_epoch, _)| other_epoch >= epoch);
+        let is_quick = !may_win && quick_retries < QUICK_RETRIES_MAX && self.nodes.values().any(has_rival);
+        if !is_quick && now_ms < retry_ms.max(if may_win { asked_ms + SLOW_VOTE_MS } else { 0 }) {
             return;
         }
-        tracing::warn!("The election has failed: {} votes.", self.election.votes.len());
-        (self.election.epoch, self.election.start_ms) = (None, None);
+        tracing::warn!("The election has failed: {} votes.", votes.len());
+        *if is_quick { &mut self.election.quick_retries } else { &mut self.election.attempts } += 1;
+        self.election.restart();
         let node = self.node(primary);
         if node.is_failed() && node.pong_received_ms > node.failed_ms {
             // The primary has answered during the election.
@@ -121,9 +170,22 @@ impl ClusterState {
         }
     }
 
-    fn has_enough_votes(&self, primary: NodeKey) -> bool {
+    fn has_enough_votes(&self, primary: NodeKey, with_own_vote: bool) -> bool {
         let Election { votes, needs_primary, .. } = &self.election;
-        votes.len() >= self.majority() && (!needs_primary || votes.contains(&primary))
+        (!needs_primary || votes.contains(&primary))
+            && self.is_majority(|key, _| votes.contains(&key) || with_own_vote && key == self.myself)
+    }
+
+    fn wins_with_own_vote(&self, primary: NodeKey, is_manual: bool) -> bool {
+        self.is_voter(self.myself())
+            && Some(self.last_vote_epoch) < self.election.epoch
+            && self.has_enough_votes(primary, true)
+            && self.check_candidate(self.myself, &self.request_header(is_manual)).is_ok()
+    }
+
+    fn request_header(&self, is_manual: bool) -> Header {
+        let header = self.header();
+        Header { message_flags: header.message_flags | if is_manual { message_flag::FORCE_VOTE } else { 0 }, ..header }
     }
 
     /// Ends the election in a shard with `replica-acks`. The voters then confirm the primary again.
@@ -170,7 +232,7 @@ impl ClusterState {
     }
 
     fn schedule_election(&mut self, rank: u64) {
-        let is_first = self.election.start_ms.is_none() && self.election.attempts == 0;
+        let is_first = self.election.start_ms.is_none() && self.election.asked_ms == 0;
         let rank_delay_ms = RANK_DELAY_MS_MAX.min(self.settings.node_timeout_ms / 4);
         // A retry gets a random delay, so that competing replicas do not ask for votes at the same time again.
         let random_ms = if self.election.attempts == 0 { 0 } else { self.rng.below(rank_delay_ms + 1) };
@@ -194,44 +256,51 @@ impl ClusterState {
         // higher epoch.
         let is_moving = self.is_primary_importing() || self.move_records().next().is_some();
         self.current_epoch = self.current_epoch.saturating_add(if is_moving { 2 } else { 1 });
-        self.changes.commitment = true;
-        let epoch = self.current_epoch;
+        self.changes.config = true;
+        let (epoch, now_ms) = (self.current_epoch, self.environment.now_ms);
         let longest_ms = (self.settings.node_timeout_ms * 2).max(RETRY_MS_MIN);
         let retry_ms = (RETRY_MS_MIN << self.election.attempts.min(16)).min(longest_ms);
-        self.election.attempts += 1;
-        (self.election.epoch, self.election.retry_ms) = (Some(epoch), self.environment.now_ms + retry_ms);
+        (self.election.epoch, self.election.asked_ms, self.election.retry_ms) =
+            (Some(epoch), now_ms, now_ms + retry_ms);
         self.election.votes.clear();
         tracing::warn!("This node asks for votes in epoch {epoch}.");
         let has_set = self.in_sync_set(self.myself()).is_some();
-        self.election.needs_primary = has_set && self.manual_failover.is_agreed() && self.node(primary).is_voter();
-        if has_set {
-            // A voter may have missed that this node has entered the set.
-            self.broadcast_pong(|_, node| node.is_voter());
+        self.election.needs_primary = has_set && self.manual_failover.is_agreed() && self.node(primary).has_slots();
+        if has_set || self.voting.set.version != Default::default() {
+            // A voter may have missed that this node has entered the set, or that the voters have changed.
+            self.send_to_voters(HeartbeatKind::Pong);
         }
         if !is_manual {
-            // A primary only votes if it knows of the failure. So the FAIL message is sent before the vote request.
+            // A voter only votes if it knows of the failure. So the FAIL message is sent before the vote request.
             let failed = self.node(primary).id;
             self.broadcast(Body::Fail(failed), |_, _| true);
         }
         let links = self.connected_links(|_, _| true);
         self.count_sent(Body::VoteRequest.type_number(), links.len() as u64);
-        let mut header = self.header();
-        if is_manual {
-            header.message_flags |= message_flag::FORCE_VOTE;
-        }
-        let message = Arc::new(Message { header, body: Body::VoteRequest });
+        let message = Arc::new(Message { header: self.request_header(is_manual), body: Body::VoteRequest });
         self.actions.push(Action::Send { links, message });
+        self.send_to_voters(HeartbeatKind::Ping);
+    }
+
+    fn send_to_voters(&mut self, kind: HeartbeatKind) {
+        self.connected_links(|_, node| self.is_voter(node))
+            .into_iter()
+            .for_each(|link| self.send_heartbeat(link, kind));
     }
 
     pub(super) fn on_vote(&mut self, sender: NodeKey, header: &Header) {
-        if self.node(sender).is_voter() && self.election.epoch == Some(header.current_epoch) {
+        let counts = self.is_voter(self.node(sender)) || self.my_primary() == Some(sender);
+        if counts && self.election.epoch == Some(header.current_epoch) {
             self.election.votes.insert(sender);
         }
     }
 
     /// Votes for a replica, unless one of the rules forbids it.
     pub(super) fn on_vote_request(&mut self, sender: NodeKey, header: &Header) {
-        if !self.myself().is_voter() {
+        self.node_mut(sender).vote_request = Some((header.current_epoch, self.environment.now_ms));
+        // A handover can need the vote of the primary, even if this vote does not count for the majority.
+        let is_own_handover = self.myself().has_slots() && self.node(sender).primary == Some(self.myself);
+        if !self.is_voter(self.myself()) && !is_own_handover {
             return;
         }
         match self.check_vote_request(sender, header) {
@@ -259,6 +328,17 @@ impl ClusterState {
         if self.last_vote_epoch == self.current_epoch {
             return Err("this node has already voted in this epoch");
         }
+        let own_rank = (self.environment.announced_offset(), self.myself().id);
+        if self.election.epoch == Some(header.current_epoch) && own_rank > (header.offset, node.id) {
+            return Err("this node needs its vote for its own election");
+        }
+        self.check_candidate(sender, header)?;
+        node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
+    }
+
+    /// Checks that a replica may replace its primary. `header` belongs to its vote request.
+    fn check_candidate(&self, sender: NodeKey, header: &Header) -> Result<(), &'static str> {
+        let node = self.node(sender);
         let primary = node.primary.filter(|_| node.is_replica()).ok_or("it is no replica of a known primary")?;
         // Not even an operator can replace a primary that is unreachable but may still accept writes.
         let is_lost = self.node(primary).has(flag::FAILED | flag::SUSPECTED);
@@ -290,11 +370,11 @@ impl ClusterState {
         // Redis 7.0 announces no shard id, so its replica can have a different one.
         let shard_ids = [node.shard_id, self.node(primary).shard_id];
         let serves_shard =
-            |(key, other): (NodeKey, &Node)| key != primary && other.is_voter() && shard_ids.contains(&other.shard_id);
+            |(key, other): (NodeKey, &Node)| key != primary && other.has_slots() && shard_ids.contains(&other.shard_id);
         if header.slots.is_empty() && self.nodes().any(serves_shard) {
             return Err("another node than its primary has the slots of its shard");
         }
-        node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
+        Ok(())
     }
 
     /// Returns true if the node timeout has not passed yet since `primary` became unreachable.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!          no answer for the node timeout,                 a majority of the
-//!          or its port refuses connections                 primaries suspects it
+//!          or its port refuses connections                 voters suspects it
 //! WORKING -------------------------------> SUSPECTED ------------------------------> FAILED
 //!    ^                                         |                                       |
 //!    +------------- it answers ----------------+                                       |
@@ -20,6 +20,9 @@ use super::state::ClusterState;
 
 /// A node is suspected if its port refuses connections for this time.
 const REFUSED_MS: u64 = 300;
+/// A listed voter pings a primary that has been silent for this time. So it suspects the primary soon after the node
+/// timeout.
+const WATCH_MS: u64 = 500;
 /// Number of node timeouts for which a failure report is valid. After the same time, an answer from a failed primary
 /// always clears its FAILED flag.
 const TIMEOUTS: u64 = 2;
@@ -45,7 +48,10 @@ impl ClusterState {
         // A new node ignores the content of pings until its handshake ends. So ping it again after that time.
         let handshake_end_ms = node.inbound_created_ms + HANDSHAKE_MS_MIN;
         let is_new = handshake_end_ms < now_ms && node.answered_ping_ms <= handshake_end_ms;
-        let is_due = is_quiet || is_new || node.is_failed() || self.must_repeat_announcement(node);
+        let is_watched = node.has_slots()
+            && now_ms.saturating_sub(node.data_received_ms) > WATCH_MS
+            && self.voting.set.lists(&self.myself().id);
+        let is_due = is_quiet || is_watched || is_new || node.is_failed() || self.must_repeat_announcement(node);
         node.ping_sent_ms == 0 && (is_due || self.has_voted_for(node)) || self.manual_failover.is_for(key)
     }
 
@@ -110,7 +116,7 @@ impl ClusterState {
         }
     }
 
-    /// Returns how many other primaries cannot reach the node.
+    /// Returns how many other voters cannot reach the node.
     pub fn failure_report_count(&mut self, key: NodeKey) -> usize {
         let oldest_ms = self.environment.now_ms.saturating_sub(self.settings.node_timeout_ms * TIMEOUTS);
         let reports = &mut self.node_mut(key).failure_reports;
@@ -122,9 +128,12 @@ impl ClusterState {
         if !self.node(key).is_suspected() {
             return;
         }
-        let others = self.failure_report_count(key);
-        let agreeing = others + usize::from(self.myself().is_voter());
-        if agreeing >= self.majority() {
+        self.failure_report_count(key);
+        let reports = &self.node(key).failure_reports;
+        let may_be_enough = self.voting.set.has_list() || reports.len() >= self.shard_count / 2;
+        if may_be_enough
+            && self.is_majority(|voter, _| voter == self.myself || reports.iter().any(|one| one.reporter == voter))
+        {
             self.set_failed(key);
             let id = self.node(key).id;
             self.broadcast(Body::Fail(id), |_, _| true);
@@ -168,18 +177,13 @@ impl ClusterState {
         // probably be a new primary.
         let is_vote_recent = node.voted_ms >= node.failed_ms && self.environment.now_ms < node.voted_ms + VOTE_MS;
         let has_voted = is_vote_recent || self.my_primary() == Some(key) && self.election.is_asking();
-        let may_return = !node.is_voter() || failed_for_ms > undo_ms || !has_voted || !self.has_successor(key);
+        let may_return = !node.has_slots() || failed_for_ms > undo_ms || !has_voted || !self.has_successor(key);
         let cleared = if node.is_failed() && may_return { flag::FAILED | flag::SUSPECTED } else { flag::SUSPECTED };
         let node = self.node_mut(key);
         if node.set(cleared, false) {
             tracing::info!("The node {} answers again.", node.id);
             (self.changes.config, self.changes.health, self.changes.topology) = (true, true, true);
         }
-    }
-
-    /// Returns the smallest number of voters that is a majority.
-    pub(super) fn majority(&self) -> usize {
-        self.voter_count / 2 + 1
     }
 }
 

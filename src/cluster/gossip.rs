@@ -30,7 +30,7 @@ impl ClusterState {
             // Advance by a random step. With a fixed step, a receiver could always get news about the same nodes.
             self.gossip_cursor = NodeKey(keys[self.rng.below(keys.len() as u64) as usize].0 + 1);
         }
-        if self.has_suspects || self.has_failed_voters {
+        if self.has_suspects || self.has_failed_owners {
             keys.extend(self.keys_of(needs_report));
         }
         keys.into_iter().map(|key| gossip_entry(self.node(key))).collect()
@@ -50,7 +50,7 @@ impl ClusterState {
 
     fn read_gossip_about(&mut self, key: NodeKey, sender: NodeKey, entry: &GossipEntry) {
         let has_failed = entry.flags & (flag::SUSPECTED | flag::FAILED) != 0;
-        if self.node(sender).is_voter() {
+        if self.is_voter(self.node(sender)) {
             self.read_failure_report(key, sender, has_failed);
         }
         if has_failed {
@@ -89,7 +89,7 @@ impl ClusterState {
 /// Returns true if each heartbeat must report this node: it is suspected, or it has failed and still has slots.
 /// The message FAIL is sent only once. A replica that misses this message learns of the failure only from these reports.
 fn needs_report(node: &Node) -> bool {
-    (node.is_suspected() || node.is_failed() && node.is_voter()) && !node.has(flag::HANDSHAKE)
+    (node.is_suspected() || node.is_failed() && node.has_slots()) && !node.has(flag::HANDSHAKE)
 }
 
 fn gossip_entry(node: &Node) -> GossipEntry {

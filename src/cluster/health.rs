@@ -1,22 +1,23 @@
-//! Decides if this node may serve clients: the slots must be covered, and a majority of the primaries must be
+//! Decides if this node may serve clients: the slots must be covered, and a majority of the voters must be
 //! reachable.
 //!
 //! A primary that others cannot reach may have been replaced. It must notice this before it accepts further writes,
 //! even if its process was paused for some time. So a primary needs a permission to write, which expires by itself:
-//! - A primary that answers a ping does not vote against the sender for the node timeout after this ping.
+//! - A voter that answers a ping does not vote against the sender for the node timeout after this ping.
 //! - Answers of a majority permit the sender to write for the same time
 //!   ([`ClusterState::write_permission_until_ms`]).
 //! - Each election needs a majority, too. None of its voters has answered a ping of the old primary within the node
 //!   timeout. So the permission of the old primary has expired.
 //!
-//! This needs all nodes to count the same primaries. A node that has missed a failover still counts the old primary.
-//! With `replica-acks`, `in_sync_votes` closes this gap.
+//! This needs all nodes to count the same voters. If the primaries vote, a node that has missed a failover still counts
+//! the old primary. With `replica-acks`, `in_sync_votes` closes this gap.
 
 use super::failure::{VOTE_MS, has_ended};
 use super::heartbeat::TICK_MS;
 use super::message::HeartbeatKind;
 use super::node::{Node, NodeKey, flag};
 use super::state::{Changes, ClusterState};
+use super::voters::Voters;
 use crate::base::key_slot::SLOT_COUNT;
 
 /// After a restart, a primary waits for this time before it serves clients. Meanwhile, other nodes can report that it
@@ -25,7 +26,7 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 /// If a primary reaches the majority again, it waits for this time before it accepts writes. The time is the node
 /// timeout, limited to this range.
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
-/// Writes need the answers of a majority of the primaries. A request waits for these answers at most this long.
+/// Writes need the answers of a majority of the voters. A request waits for these answers at most this long.
 const CONFIRMATION_MS: u64 = 1000;
 /// Safety margin for clock drift: the permission to write is shorter than the node timeout by 1/40. This is enough if
 /// the local clock is 1 % too slow and the other clocks are 1 % too fast.
@@ -34,12 +35,11 @@ const CLOCK_DRIFT_PART: u64 = 40;
 impl ClusterState {
     pub(super) fn update_health(&mut self) {
         let now_ms = self.environment.now_ms;
-        let voters = self.nodes.values().filter(|node| node.is_voter());
-        let (mut voter_count, mut reachable, mut covered) = (0, 0, 0);
+        let owners = self.nodes.values().filter(|node| node.has_slots());
+        let (mut shard_count, mut covered) = (0, 0);
         self.health_deadline_ms = u64::MAX;
-        for node in voters {
-            voter_count += 1;
-            reachable += usize::from(!node.has(flag::FAILED | flag::SUSPECTED));
+        for node in owners {
+            shard_count += 1;
             // Cairn detects an ended process almost at once, but Redis only after the node timeout. Count the slots of
             // the node as covered until then, so that the cluster does not go down earlier than in Redis.
             let deadline_ms = node.ended_ms + self.settings.node_timeout_ms;
@@ -49,8 +49,8 @@ impl ClusterState {
             }
             covered += if node.is_failed() && !has_time { 0 } else { node.slot_count };
         }
-        self.voter_count = voter_count;
-        self.has_failed_voters = self.nodes.values().any(|node| node.is_voter() && node.is_failed());
+        self.shard_count = shard_count;
+        self.has_failed_owners = self.nodes.values().any(|node| node.has_slots() && node.is_failed());
         self.has_suspects = self.nodes.values().any(Node::is_suspected);
         let is_primary = self.myself().is_primary();
         let has_waited = self.started_ms > 0 && now_ms.saturating_sub(self.started_ms) >= WRITABLE_DELAY_MS;
@@ -58,9 +58,9 @@ impl ClusterState {
             return;
         }
         let is_covered = !self.settings.require_full_coverage || covered == SLOT_COUNT;
-        let has_majority = reachable >= self.majority();
+        let has_majority = shard_count > 0 && self.is_majority(|_, node| node.works());
         // If no node has slots, no primary can have been replaced.
-        if !has_majority && voter_count > 0 {
+        if !has_majority && shard_count > 0 {
             self.minority_ms = now_ms;
         }
         let is_ok = is_covered && has_majority;
@@ -111,7 +111,7 @@ impl ClusterState {
         let started_ms = if self.started_ms > 0 { self.started_ms } else { now_ms };
         // The predecessor of this node may have sent a confirmation.
         let promoted_ms = if self.in_sync_set(node).is_some() { self.promoted_ms } else { 0 };
-        let answered_ms = node.data_received_ms.max(started_ms).max(promoted_ms);
+        let answered_ms = node.data_received_ms.max(started_ms).max(promoted_ms).max(self.voter_change.learned_ms);
         now_ms.saturating_sub(answered_ms) <= self.settings.node_timeout_ms && !has_ended(node, now_ms)
     }
 
@@ -157,11 +157,15 @@ impl ClusterState {
 
     /// Like [`ClusterState::confirmed_until_ms`]. `answered_ms` returns the time of the last ping that counts.
     pub(super) fn majority_until_ms(&self, answered_ms: impl Fn(&Node) -> u64) -> u64 {
-        let others = self.nodes.iter().filter(|(key, node)| **key != self.myself && node.is_voter());
+        self.voting.set.sides().map(|side| self.majority_of_until_ms(side, &answered_ms)).min().unwrap_or(0)
+    }
+
+    fn majority_of_until_ms(&self, voters: &Voters, answered_ms: impl Fn(&Node) -> u64) -> u64 {
+        let others = self.nodes.iter().filter(|(key, node)| **key != self.myself && voters.contains(node));
         let mut answered_ms: Vec<u64> =
             others.map(|(_, node)| answered_ms(node)).filter(|ping_ms| *ping_ms >= self.claimed_ms.max(1)).collect();
         // A voter is part of the majority itself.
-        let needed = self.majority() - usize::from(self.myself().is_voter());
+        let needed = self.majority_of(voters) - usize::from(voters.contains(self.myself()));
         if needed == 0 {
             return u64::MAX;
         }
@@ -179,7 +183,7 @@ impl ClusterState {
         self.environment.now_ms >= self.unrivaled_until_ms + extra_ms
     }
 
-    /// Pings some primaries before the permission to write ends. The normal pings are not enough: they skip nodes that
+    /// Pings some voters before the permission to write ends. The normal pings are not enough: they skip nodes that
     /// are alive according to gossip.
     pub(super) fn renew_write_permission(&mut self) {
         let (now_ms, timeout_ms) = (self.environment.now_ms, self.settings.node_timeout_ms);
@@ -200,9 +204,10 @@ impl ClusterState {
         // Skip voters with a recent answer. Otherwise a node without a majority would ping them at each tick.
         let recent_ms = self.claimed_ms.max(now_ms.saturating_sub(self.settings.node_timeout_ms / 4));
         let needs_ping =
-            |node: &Node| node.is_voter() && node.ping_sent_ms == 0 && self.permitting_ping_ms(node) < recent_ms;
+            |node: &Node| self.is_voter(node) && node.ping_sent_ms == 0 && self.permitting_ping_ms(node) < recent_ms;
         let links = self.connected_links(|_, node| needs_ping(node));
-        for link in links.into_iter().take(self.majority()) {
+        let count = if self.voting.set.has_list() { links.len() } else { self.majority_of(&Voters::Primaries) };
+        for link in links.into_iter().take(count) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }
     }

@@ -9,10 +9,11 @@
 
 use std::sync::Arc;
 
-use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind};
+use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind, StoredVoting};
 use super::node::{Introduction, Node, NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
+use super::voters::Voting;
 use crate::base::key_slot::SlotId;
 use crate::types::peer::Product;
 
@@ -44,6 +45,8 @@ impl ClusterState {
             }
         }
         self.check_nodes();
+        self.check_voters();
+        self.check_disk();
         self.check_moves(self.tick_count.is_multiple_of(TICKS_PER_SECOND));
         self.renew_write_permission();
         self.confirm_loaded_exports();
@@ -188,6 +191,9 @@ impl ClusterState {
             announcement: if is_to_cairn { myself.announcement.clone() } else { Announcement::default() },
             asks_for_takeover: is_to_cairn && receiver.is_some_and(|key| self.manual_failover.is_offered_to(key)),
             open_slots: self.open_slots_for(receiver),
+            profile: is_to_cairn.then_some(myself.profile),
+            voting: (is_to_cairn && self.voting != Voting::default())
+                .then(|| StoredVoting { voting: self.voting.clone(), is_stored: true }),
             ..Extensions::default()
         };
         if let Some(key) = receiver {
@@ -260,6 +266,7 @@ impl ClusterState {
         self.read_data_claim(sender, extensions);
         self.read_open_votes(&extensions.open_votes);
         self.close_votes(header, extensions, is_answer);
+        self.read_voting(sender, extensions.voting.as_ref());
         if !self.is_from_before_promotion(sender, header) && !self.may_have_forgotten_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_inherited_slots(sender, header, extensions);
@@ -316,6 +323,7 @@ impl ClusterState {
         }
         (node.product, node.has_no_log) = (Some(header.product), extensions.has_no_log);
         node.cairn_flags = header.cairn_flags;
+        node.profile = extensions.profile.unwrap_or(node.profile);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         if !is_bare(header, extensions) {
             let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
@@ -342,7 +350,7 @@ impl ClusterState {
     fn is_from_before_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let node = self.node(sender);
         let is_replaced = |key| self.node(key).slot_count == 0 && self.node(key).shard_id == node.shard_id;
-        node.is_voter()
+        node.has_slots()
             && header.config_epoch < node.config_epoch
             && header.slots.intersects(&node.slots)
             && header.primary.and_then(|id| self.find(&id)).is_some_and(is_replaced)
@@ -355,7 +363,7 @@ impl ClusterState {
         };
         let primary = self.find(&primary_id).filter(|primary| *primary != sender);
         let node = self.node(sender);
-        if node.is_voter() {
+        if node.has_slots() {
             // The sender was a primary and is now a replica. Its header has the slots and the epoch of its new primary.
             // Apply them now, so that the slots have an owner even if the new primary's message is late.
             for slot in node.slots.clone().iter() {

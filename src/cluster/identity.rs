@@ -19,6 +19,11 @@ impl ClusterState {
         self.environment.now_ms
     }
 
+    /// Returns true if the node with this client port has shared values, and so may know the key of this node.
+    pub fn has_shared_values_at(&self, ip: &str, port: u16) -> bool {
+        self.nodes.values().any(|node| self.has_client_port_at(node, ip, port) && node.profile.shared_digest != 0)
+    }
+
     /// Returns true if this node has the client port, or a node that has answered a ping from `since_ms` or later.
     pub fn has_answered_at(&self, since_ms: u64, ip: &str, port: u16) -> bool {
         self.nodes().any(|(_, node)| {

@@ -21,6 +21,7 @@ use super::message::HeartbeatKind;
 use super::node::Node;
 use super::node_id::NodeId;
 use super::state::ClusterState;
+use super::voters::Voters;
 
 /// Time for which requests wait after an [`AcksPeriod`] begins, or after this node votes for its successor. Later
 /// requests get an error.
@@ -233,7 +234,7 @@ impl ClusterState {
                 .into_iter()
                 .for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         } else if self.proven_period().is_some() && !self.is_set_confirmed() {
-            let links = self.connected_links(|_, node| node.is_voter() && node.ping_sent_ms == 0);
+            let links = self.connected_links(|_, node| self.is_voter(node) && node.ping_sent_ms == 0);
             links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         }
     }
@@ -272,24 +273,29 @@ impl ClusterState {
     pub(super) fn count_confirmations(&mut self) {
         let is_due = self.proven_period().is_some() && !self.is_set_confirmed() && !self.has_open_vote(self.myself());
         let Some(set) = self.own_set().filter(|_| is_due) else { return };
-        let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.runs_other_product();
-        let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();
-        let majority = self.majority() - usize::from(self.myself().is_voter());
-        // At one moment, a majority of the voters must have had both the set and their seats. If a replica replaces
-        // such a voter later, this replica gets the set during its election.
-        let spans: Vec<_> = voters.iter().filter_map(|node| node.confirmations.span_of(set.version)).collect();
-        let needed = majority.min(voters.len());
-        let is_majority_at = |time_ms: &u64| spans.iter().filter(|span| span.contains(time_ms)).count() >= needed;
-        if needed > 0 && (spans.len() < needed || !spans.iter().any(|span| is_majority_at(span.start()))) {
+        if !self.voting.set.sides().all(|side| self.is_confirmed_by(side, set)) {
             return;
-        }
-        if needed < majority && self.voter_count > 0 {
-            tracing::warn!("Most primaries do not know replica-acks. They may elect a replica that lacks writes.");
         }
         let (version, replicas) = (set.version, set.replicas().collect::<Vec<_>>());
         if let Some(period) = &mut self.acks_period {
             (period.confirmed, period.electable) = (Some((version, replicas.len())), replicas);
         }
         self.advance_acknowledged_offset();
+    }
+
+    fn is_confirmed_by(&self, side: &Voters, set: &InSyncSet) -> bool {
+        let is_asked = |node: &&Node| side.contains(node) && node.id != set.primary && !node.runs_other_product();
+        let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();
+        let majority = self.majority_of(side) - usize::from(side.contains(self.myself()));
+        // At one moment, a majority of the voters must have had both the set and their seats. If a replica replaces
+        // such a voter later, this replica gets the set during its election.
+        let spans: Vec<_> = voters.iter().filter_map(|node| node.confirmations.span_of(set.version)).collect();
+        let needed = if *side == Voters::Primaries { majority.min(voters.len()) } else { majority };
+        let is_majority_at = |time_ms: &u64| spans.iter().filter(|span| span.contains(time_ms)).count() >= needed;
+        let is_confirmed = needed == 0 || spans.iter().any(|span| is_majority_at(span.start()));
+        if is_confirmed && needed < majority && self.shard_count > 0 {
+            tracing::warn!("Most primaries do not know replica-acks. They may elect a replica that lacks writes.");
+        }
+        is_confirmed
     }
 }

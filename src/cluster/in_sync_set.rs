@@ -76,7 +76,7 @@ impl ClusterState {
     pub(super) fn newest_set(&self, primary: &Node) -> Option<&InSyncSet> {
         // If two primaries both have slots, they belong to different shards, even if their shard ids are still equal.
         let is_rival = |id: &NodeId| {
-            *id != primary.id && primary.is_voter() && self.find(id).is_some_and(|key| self.node(key).is_voter())
+            *id != primary.id && primary.has_slots() && self.find(id).is_some_and(|key| self.node(key).has_slots())
         };
         let sets = self.in_sync_sets.values().filter(|set| set.shard_id == primary.shard_id && !is_rival(&set.primary));
         sets.max_by_key(|set| set.version)
@@ -115,6 +115,11 @@ impl ClusterState {
         let sets = [self.myself(), receiver].map(|node| self.newest_set(self.primary_of(node)));
         extensions.in_sync_sets = sets.into_iter().flatten().cloned().collect();
         extensions.in_sync_sets.dedup();
+        if self.must_pass_promises_to(receiver) {
+            let others = self.in_sync_sets.values().filter(|set| !sets.contains(&Some(set)));
+            extensions.in_sync_sets.extend(others.cloned());
+            extensions.open_votes.clone_from(&self.open_votes);
+        }
         extensions.confirmation = self.confirmation_for(receiver);
     }
 
@@ -131,7 +136,7 @@ impl ClusterState {
             }
         }
         let node = self.node(sender);
-        if node.is_voter() && node.runs_other_product() {
+        if node.has_slots() && node.runs_other_product() {
             // This primary does not support in-sync sets. So it will never replace the set of the old primary.
             let outdated = self.newest_set(node).filter(|set| set.version.epoch <= node.config_epoch);
             if let Some(primary) = outdated.map(|set| set.primary) {

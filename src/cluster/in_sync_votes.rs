@@ -8,7 +8,7 @@
 //! In a handover, the replica needs the vote of its primary, and only this vote is open. Without this rule, the old and
 //! the new primary could each form a majority with half of the other voters.
 //!
-//! A replica can also replace a voter. Three rules make this successor keep the promises of the voter:
+//! If the primaries vote, a replica can also replace a voter. Three rules make this successor keep the promises of the voter:
 //! - A voter **has its seat** while a majority shows that no replica has replaced it. Only then it confirms and votes.
 //! - Before each vote, the voter sends a heartbeat with all sets and open votes that it knows.
 //! - For one node timeout, the successor does not vote against a silent primary.
@@ -22,6 +22,7 @@ use super::node::{Node, NodeKey};
 use super::node_id::NodeId;
 use super::state::ClusterState;
 use super::step::LinkId;
+use super::voters::Voters;
 use crate::types::peer::Product;
 
 /// A vote whose result is unknown.
@@ -85,8 +86,11 @@ impl ClusterState {
 
     /// Returns true if this node is a voter that no replica has replaced.
     fn has_seat(&self) -> bool {
+        if !self.myself().has_slots() || self.voting.set.sides().all(|side| *side != Voters::Primaries) {
+            return self.is_voter(self.myself());
+        }
         let until_ms = self.majority_until_ms(|node| self.answered_ms(node, node.confirmations.ping_ms));
-        self.myself().is_voter() && !self.has_open_vote(self.myself()) && self.environment.now_ms < until_ms
+        !self.has_open_vote(self.myself()) && self.environment.now_ms < until_ms
     }
 
     /// Returns the time of the last ping whose answer counts for the permission of this node to serve its slots.
@@ -111,7 +115,7 @@ impl ClusterState {
         }
         if confirmations.stored.0 < version {
             confirmations.stored = (version, now_ms);
-            if self.node(sender).is_voter() {
+            if self.is_voter(self.node(sender)) {
                 // The next pong shows if the voter still has its seat after it has stored the set.
                 self.send_heartbeat(link, HeartbeatKind::Ping);
             }
@@ -148,11 +152,12 @@ impl ClusterState {
         is_ready.then_some(()).ok_or("this node has not paused its writes")
     }
 
-    /// Records a vote before it is sent on `link`. First sends all sets and open votes, because the candidate needs
-    /// them when it becomes a voter.
+    /// Records a vote before it is sent on `link`. First sends the voters, all sets and all open votes, because the
+    /// candidate needs them.
     pub(super) fn open_vote(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
         let candidate = self.node(sender);
-        if !self.in_sync_sets.is_empty() && candidate.runs(Product::Cairn) {
+        let has_news = !self.in_sync_sets.is_empty() || self.voting.set.version != Default::default();
+        if has_news && candidate.runs(Product::Cairn) {
             let extensions = Extensions {
                 in_sync_sets: self.in_sync_sets.values().cloned().collect(),
                 open_votes: self.open_votes.clone(),

@@ -8,6 +8,7 @@ use super::node::{NodeKey, flag};
 use super::node_id::NodeId;
 use super::state::ClusterState;
 use super::step::Action;
+use super::voters::{Ballot, VotersVersion};
 
 /// What this node has promised to the other nodes. It must keep these promises after a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,7 @@ pub(super) struct Promises {
     is_primary: bool,
     config_epoch: u64,
     last_vote_epoch: u64,
+    voting: (VotersVersion, Ballot),
 }
 
 /// The values that a step begins with.
@@ -28,7 +30,8 @@ pub(super) struct StepStart {
 impl ClusterState {
     fn promises(&self) -> Promises {
         let (myself, last_vote_epoch) = (self.myself(), self.last_vote_epoch);
-        Promises { id: myself.id, is_primary: myself.is_primary(), config_epoch: myself.config_epoch, last_vote_epoch }
+        let (id, voting) = (myself.id, (self.voting.set.version, self.voting.promised));
+        Promises { id, is_primary: myself.is_primary(), config_epoch: myself.config_epoch, last_vote_epoch, voting }
     }
 
     pub(super) fn step_start(&self) -> StepStart {

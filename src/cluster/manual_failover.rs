@@ -22,7 +22,7 @@ use super::step::{Action, PrimaryLink};
 use crate::types::peer::Product;
 
 /// The primary and the replica give up after this time.
-const TIMEOUT_MS: u64 = 5000;
+pub const TIMEOUT_MS: u64 = 5000;
 /// If the primary does not pause writes within this time, the replica asks again. The first request is lost if the
 /// connection to the primary was just being replaced.
 const RETRY_MS: u64 = 1000;
@@ -294,9 +294,9 @@ impl ClusterState {
         self.candidates().next().is_some()
     }
 
-    /// Returns the candidate with the most data, if one has completed a sync with this process.
-    fn best_candidate(&self) -> Option<NodeKey> {
-        let linked = self.candidates().filter(|(key, _)| self.is_linked(*key));
+    /// Returns the suitable candidate with the most data, if one has completed a sync with this process.
+    pub(super) fn best_candidate(&self, is_suitable: impl Fn(&Node) -> bool) -> Option<NodeKey> {
+        let linked = self.candidates().filter(|(key, node)| self.is_linked(*key) && is_suitable(node));
         linked.max_by_key(|(_, node)| (self.acked_offset(node), node.id)).map(|(key, _)| key)
     }
 
@@ -307,12 +307,12 @@ impl ClusterState {
         let may_sync =
             |node: &Node| !node.has(flag::NO_FAILOVER) && (may_connect || node.is_connected && node.is_candidate());
         let has_replica = self.replicas_of(self.myself).any(|(_, node)| may_sync(node));
-        has_replica && self.has_slots_or_imports() && self.best_candidate().is_none()
+        has_replica && self.has_slots_or_imports() && self.best_candidate(|_| true).is_none()
     }
 
     /// Chooses the replica that replaces this primary. Returns `None` if no replica can.
     pub fn begin_handover(&mut self) -> Option<Handover> {
-        let replica = self.best_candidate().filter(|_| self.has_slots_or_imports())?;
+        let replica = self.best_candidate(|_| true).filter(|_| self.has_slots_or_imports())?;
         let node = self.node(replica);
         let request = if node.runs(Product::Cairn) { HandoverRequest::Bus } else { HandoverRequest::Command };
         let handover = Handover { replica: node.id, address: self.replication_address(node), request };

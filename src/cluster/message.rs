@@ -7,9 +7,10 @@ use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::{Confirmation, OpenVote};
 use super::moves::records::MoveRecord;
 use super::moves::{Answer, MoveName};
-use super::node::{ClientView, NodeAddress};
+use super::node::{ClientView, NodeAddress, Profile};
 use super::node_id::NodeId;
 use super::position::ReplicationId;
+use super::voters::Voting;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::types::peer::Product;
@@ -36,6 +37,8 @@ pub mod cairn_flag {
     pub const LACKS_WRITES: u8 = 8;
     /// A majority has confirmed the in-sync set of the sender.
     pub const SET_CONFIRMED: u8 = 16;
+    /// The sender follows a stored list of voters. See `voters`.
+    pub const VOTER_LISTS: u8 = 64;
     /// The sender is a replica that cannot take over now.
     pub const DECLINES_TAKEOVER: u8 = 128;
 }
@@ -105,7 +108,7 @@ pub struct Extensions {
     /// Only in heartbeats to Cairn nodes, as the next two fields.
     pub in_sync_sets: Vec<InSyncSet>,
     pub confirmation: Option<Confirmation>,
-    /// Only in the heartbeat before a vote.
+    /// Only in the heartbeat before a vote, and around a change of the voters.
     pub open_votes: Vec<OpenVote>,
     /// Only in heartbeats to Cairn nodes of the same shard.
     pub data_claim: Option<DataClaim>,
@@ -116,6 +119,17 @@ pub struct Extensions {
     pub move_answers: Vec<(MoveName, Answer)>,
     /// Only in heartbeats to Cairn and Valkey.
     pub for_clients: ClientView,
+    /// Only in heartbeats to Cairn nodes, as the next field.
+    pub profile: Option<Profile>,
+    /// `None` if the primaries have always voted.
+    pub voting: Option<StoredVoting>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredVoting {
+    pub voting: Voting,
+    /// False if the sender could not write it to its disk.
+    pub is_stored: bool,
 }
 
 /// What a node says about its data. See `current_replicas`.
@@ -150,7 +164,7 @@ pub enum Body {
         gossip: Vec<GossipEntry>,
         extensions: Box<Extensions>,
     },
-    /// A majority of the primaries cannot reach the node with this id.
+    /// A majority of the voters cannot reach the node with this id.
     Fail(NodeId),
     /// A message for the subscribers of a channel.
     Publish {

@@ -21,6 +21,7 @@ mod epochs;
 mod failure;
 mod forced_votes;
 mod forgotten_role;
+pub mod full_disk;
 mod gossip;
 mod handshake;
 mod health;
@@ -43,6 +44,7 @@ pub mod published;
 mod replica_migration;
 pub mod settings;
 mod shards;
+pub mod shared;
 pub mod short_heartbeat;
 mod slot_claims;
 pub mod slot_history;
@@ -54,6 +56,8 @@ mod testing;
 #[cfg(test)]
 mod tests;
 pub mod topology;
+mod voter_changes;
+pub mod voters;
 pub mod wire;
 
 pub use crate::base::slot_set::SlotSet;

@@ -8,7 +8,9 @@ use super::data_claims::ReceivedClaim;
 use super::in_sync_votes::Confirmations;
 use super::message::{Announcement, cairn_flag};
 use super::node_id::NodeId;
+use super::ports::ClientPorts;
 use super::step::LinkId;
+use super::voters::{Ballot, VotersVersion};
 use crate::base::slot_set::SlotSet;
 use crate::types::peer::Product;
 
@@ -18,7 +20,7 @@ pub mod flag {
     pub const REPLICA: u16 = 2;
     /// This node cannot reach the node with this flag. Other nodes may still reach it.
     pub const SUSPECTED: u16 = 4;
-    /// A majority of the primaries cannot reach the node.
+    /// A majority of the voters cannot reach the node.
     pub const FAILED: u16 = 8;
     pub const MYSELF: u16 = 16;
     /// The id of the node is not known yet.
@@ -67,7 +69,7 @@ pub enum Introduction {
     Repeating,
 }
 
-/// Report of a primary that it cannot reach a node.
+/// Report of a voter that it cannot reach a node.
 #[derive(Clone, Copy, Debug)]
 pub struct FailureReport {
     pub reporter: NodeKey,
@@ -84,12 +86,26 @@ pub struct ClientView {
     pub zone: Option<String>,
 }
 
+/// What a node announces only to Cairn nodes. It is not stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Profile {
+    /// `cluster-witness`
+    pub is_witness: bool,
+    /// True if the disk of the log is nearly full, or the log has failed.
+    pub has_little_space: bool,
+    pub standalone_ports: ClientPorts,
+    pub sentinel_ports: ClientPorts,
+    /// See [`SharedValues::digest`](super::shared::SharedValues::digest).
+    pub shared_digest: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct Node {
     pub id: NodeId,
     pub flags: u16,
     pub address: NodeAddress,
     pub for_clients: ClientView,
+    pub profile: Profile,
     pub hostname: String,
     pub human_name: String,
     /// A primary and its replicas have the same shard id.
@@ -118,6 +134,12 @@ pub struct Node {
     pub old_failure_ms: Option<u64>,
     /// Time when this server last voted for a replica of the node.
     pub voted_ms: u64,
+    /// The epoch and the time of the last vote request of the node.
+    pub vote_request: Option<(u64, u64)>,
+    /// The voters and the promise that the node has on its disk.
+    pub stored_voting: (VotersVersion, Ballot),
+    /// Time from which this listed voter has been unable to vote.
+    pub absent_since_ms: Option<u64>,
     /// Replication offset in the last message of the node.
     pub offset: u64,
     pub announcement: Announcement,
@@ -157,6 +179,7 @@ impl Node {
             flags,
             address: NodeAddress::default(),
             for_clients: ClientView::default(),
+            profile: Profile::default(),
             hostname: String::new(),
             human_name: String::new(),
             shard_id: id,
@@ -175,6 +198,9 @@ impl Node {
             failed_ms: 0,
             old_failure_ms: None,
             voted_ms: 0,
+            vote_request: None,
+            stored_voting: Default::default(),
+            absent_since_ms: None,
             offset: 0,
             announcement: Announcement::default(),
             announced_ms: 0,
@@ -268,8 +294,17 @@ impl Node {
         self.pong_received_ms.max(self.data_received_ms)
     }
 
-    /// Returns true if the node counts for majorities: it is a primary with slots.
-    pub fn is_voter(&self) -> bool {
+    pub fn works(&self) -> bool {
+        !self.has(flag::FAILED | flag::SUSPECTED)
+    }
+
+    /// Returns the zone of the node, or else its IP address. Nodes in one place can fail together.
+    pub fn place(&self) -> &str {
+        self.for_clients.zone.as_ref().unwrap_or(&self.address.ip)
+    }
+
+    /// Returns true if the node is a primary with slots.
+    pub fn has_slots(&self) -> bool {
         self.is_primary() && self.slot_count > 0
     }
 }

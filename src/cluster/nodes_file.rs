@@ -17,6 +17,8 @@
 //! inSyncSet primary,shard,epoch,number[,member]...     openVote candidate,shard,epoch     lacksWrites 1
 //! ```
 //!
+//! After the first change of the voters, it has `voters` with the text of [`Voting`].
+//!
 //! The format has no quotes. So the configuration and the decoder of the bus refuse names and addresses that it cannot
 //! hold.
 
@@ -34,6 +36,7 @@ use super::own_data::OwnData;
 use super::ports::ClientPorts;
 use super::settings::Settings;
 use super::state::ClusterState;
+use super::voters::Voting;
 use super::wire::is_valid_name;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_one_word;
@@ -79,6 +82,9 @@ impl ClusterState {
         let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
         if !self.key_moves.open_on_primary.is_empty() {
             let _ = write!(text, " primaryOpenSlots {}", OpenSlot::list_text(&self.key_moves.open_on_primary));
+        }
+        if self.voting != Voting::default() {
+            let _ = write!(text, " voters {}", self.voting);
         }
         let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
         let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
@@ -276,6 +282,7 @@ impl ClusterState {
                     let set = InSyncSet::parse(value)?;
                     self.in_sync_sets.insert(set.primary, set);
                 }
+                "voters" => self.voting = Voting::parse(value)?,
                 "openVote" => self.open_votes.push(OpenVote::parse(value)?),
                 "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
                 "primarySince" => self.slot_history.primary_since_ms = value.parse().ok()?,

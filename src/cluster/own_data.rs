@@ -102,7 +102,7 @@ impl ClusterState {
         if self.own_data == OwnData::Unchecked
             && next == OwnData::Doubtful
             && self.needs_acks()
-            && self.myself().is_voter()
+            && self.myself().has_slots()
         {
             tracing::warn!(
                 "This primary may have lost writes. It serves nothing while an in-sync replica may have them."

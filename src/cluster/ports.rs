@@ -7,7 +7,7 @@ use super::node::{Node, NodeAddress};
 use super::state::ClusterState;
 
 /// 0 means that the node has no such port, or that it is not known yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientPorts {
     pub tcp: u16,
     pub tls: u16,

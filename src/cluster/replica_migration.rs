@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::node::{Node, NodeKey, flag};
+use super::node::{NodeKey, flag};
 use super::state::ClusterState;
 
 /// A replica moves only if a primary has had no working replica for this time. After a failover, the replicas need some
@@ -24,7 +24,7 @@ impl ClusterState {
         let Some(my_primary) = my_primary else { return };
         let now_ms = self.environment.now_ms;
         let mut working_counts = BTreeMap::new();
-        for primary in self.nodes.values().filter(|node| works(node)).filter_map(|node| node.primary) {
+        for primary in self.nodes.values().filter(|node| node.works()).filter_map(|node| node.primary) {
             *working_counts.entry(primary).or_insert(0) += 1;
         }
         let working = |key: NodeKey| working_counts.get(&key).copied().unwrap_or(0);
@@ -48,7 +48,7 @@ impl ClusterState {
             return;
         };
         let richest = counts.iter().filter(|(_, count)| *count == most);
-        let candidates = richest.flat_map(|(key, _)| self.replicas_of(*key)).filter(|(_, node)| works(node));
+        let candidates = richest.flat_map(|(key, _)| self.replicas_of(*key)).filter(|(_, node)| node.works());
         if candidates.min_by_key(|(_, node)| node.id).is_some_and(|(key, _)| key == self.myself)
             && !self.is_needed_for_acks(my_primary)
         {
@@ -59,12 +59,8 @@ impl ClusterState {
 
     /// Returns true if `primary` would have too few in-sync replicas for `replica-acks` without this node.
     fn is_needed_for_acks(&self, primary: NodeKey) -> bool {
-        let others = self.replicas_of(primary).filter(|(key, node)| *key != self.myself && works(node));
+        let others = self.replicas_of(primary).filter(|(key, node)| *key != self.myself && node.works());
         let count = others.filter(|(_, node)| self.is_in_sync(node) == Some(true)).count();
         self.in_sync_set(self.myself()).is_some() && count < self.settings.replica_acks.max(1)
     }
-}
-
-fn works(node: &Node) -> bool {
-    !node.has(flag::FAILED | flag::SUSPECTED)
 }

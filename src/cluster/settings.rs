@@ -1,6 +1,7 @@
 //! The part of the configuration that decides how a node behaves in the cluster, and what it tells others about itself.
 
 use super::node::{ClientView, NodeAddress};
+use super::ports::ClientPorts;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -36,6 +37,10 @@ pub struct Settings {
     /// `cluster-announce-human-nodename`
     pub human_name: String,
     pub for_clients: ClientView,
+    /// `cluster-witness`
+    pub is_witness: bool,
+    pub standalone_ports: ClientPorts,
+    pub sentinel_ports: ClientPorts,
 }
 
 impl Default for Settings {
@@ -57,6 +62,9 @@ impl Default for Settings {
             hostname: String::new(),
             human_name: String::new(),
             for_clients: ClientView::default(),
+            is_witness: false,
+            standalone_ports: ClientPorts::default(),
+            sentinel_ports: ClientPorts::default(),
         }
     }
 }

@@ -26,10 +26,10 @@ impl ClusterState {
         let node = self.node(last);
         // Redis 7.0 announces no shard id. So a working primary can have the id of a shard that it has left.
         let may_be_replaced = node.has(flag::FAILED | flag::SUSPECTED) || node.replaced_by.is_some();
-        if node.is_voter() || node.is_primary() && !may_be_replaced {
+        if node.has_slots() || node.is_primary() && !may_be_replaced {
             return last;
         }
-        let rank = |other: &Node| (other.is_voter(), other.config_epoch);
+        let rank = |other: &Node| (other.has_slots(), other.config_epoch);
         let primaries = self.nodes().filter(|(_, other)| other.is_primary() && other.shard_id == node.shard_id);
         primaries.max_by_key(|(_, other)| rank(other)).map_or(last, |(primary, _)| primary)
     }

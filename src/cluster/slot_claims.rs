@@ -105,7 +105,7 @@ impl ClusterState {
 
     /// `is_drained` is true if this primary has moved all its keys away.
     fn become_replica(&mut self, primary: NodeKey, is_drained: bool) {
-        assert!(!self.myself().is_voter(), "a primary with slots becomes a replica");
+        assert!(!self.myself().has_slots(), "a primary with slots becomes a replica");
         let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
             self.key_moves.open.clear();

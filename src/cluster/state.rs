@@ -26,6 +26,8 @@ use super::position::ShardData;
 use super::settings::Settings;
 use super::slot_history::SlotHistory;
 use super::step::{Action, Environment, LinkId};
+use super::voter_changes::VoterChange;
+use super::voters::Voting;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random::Rng;
 use crate::base::slot_set::SlotSet;
@@ -93,12 +95,16 @@ pub struct ClusterState {
     /// The epoch in which this node voted last.
     pub(super) last_vote_epoch: u64,
     pub(super) is_ok: bool,
-    /// Number of primaries with slots. A majority of them decides about failures and elections.
-    pub(super) voter_count: usize,
+    /// Number of primaries with slots.
+    pub(super) shard_count: usize,
+    pub(super) voting: Voting,
+    pub(super) voter_change: VoterChange,
+    /// Time from which this primary has been unable to write its log.
+    pub(super) unwritable_since_ms: Option<u64>,
     /// False if no node is suspected. Then gossip need not search for suspected nodes.
     pub(super) has_suspects: bool,
     /// True if a failed primary has slots.
-    pub(super) has_failed_voters: bool,
+    pub(super) has_failed_owners: bool,
     /// Time at which the health must be computed again, even if nothing else changes.
     pub(super) health_deadline_ms: u64,
     /// The next gossip begins with this node.
@@ -173,9 +179,12 @@ impl ClusterState {
             current_epoch: 0,
             last_vote_epoch: 0,
             is_ok: false,
-            voter_count: 0,
+            shard_count: 0,
+            voting: Voting::default(),
+            voter_change: VoterChange::default(),
+            unwritable_since_ms: None,
             has_suspects: false,
-            has_failed_voters: false,
+            has_failed_owners: false,
             health_deadline_ms: u64::MAX,
             gossip_cursor: NodeKey(0),
             started_ms: 0,
@@ -232,8 +241,16 @@ impl ClusterState {
         }
         (node.hostname, node.human_name) = (settings.hostname, settings.human_name);
         node.for_clients = settings.for_clients;
+        node.profile.is_witness = settings.is_witness;
+        (node.profile.standalone_ports, node.profile.sentinel_ports) =
+            (settings.standalone_ports, settings.sentinel_ports);
         node.set(flag::NO_FAILOVER, settings.no_failover);
         self.changes.add(Changes::visible());
+    }
+
+    /// Tells the other nodes which shared values this node has.
+    pub fn set_shared_digest(&mut self, digest: u64) {
+        self.node_mut(self.myself).profile.shared_digest = digest;
     }
 
     // ---- nodes --------------------------------------------------------------------------------------------------
@@ -371,7 +388,7 @@ impl ClusterState {
 
     /// Returns true if this node is a primary that serves keys. A new primary does so before it owns its first slot.
     pub fn has_slots_or_imports(&self) -> bool {
-        self.myself().is_voter()
+        self.myself().has_slots()
             || self.myself().is_primary() && (self.key_moves.imports().next().is_some() || self.has_atomic_import())
     }
 
@@ -513,6 +530,7 @@ impl ClusterState {
             (cairn_flag::DECLINES_TAKEOVER, self.declines_takeover()),
             (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
         ];
-        flags.iter().filter(|(_, is_set)| *is_set).fold(cairn_flag::ALWAYS, |flags, (bit, _)| flags | bit)
+        let fixed = cairn_flag::ALWAYS | cairn_flag::VOTER_LISTS;
+        flags.iter().filter(|(_, is_set)| *is_set).fold(fixed, |flags, (bit, _)| flags | bit)
     }
 }

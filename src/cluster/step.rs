@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::current_replicas::Acknowledgements;
+use super::full_disk::Disk;
 use super::invariants::StepStart;
 use super::message::{Body, HeartbeatKind, Message, message_flag};
 use super::moves::stray_keys::StrayTask;
@@ -41,6 +42,7 @@ pub struct Environment {
     pub primary_link: PrimaryLink,
     /// The most serious reason against a takeover by this server.
     pub obstacle: Option<Obstacle>,
+    pub disk: Disk,
 }
 
 impl Environment {
@@ -188,6 +190,9 @@ impl ClusterState {
     /// nodes.conf must be written. If `saves_now` is false, a write without fsync waits for the next tick.
     pub(super) fn finish(&mut self, start: StepStart, saves_now: bool) -> Vec<Action> {
         self.promoted_sibling = None;
+        if self.is_changing_voters() || self.changes.topology {
+            self.advance_voter_change();
+        }
         self.advance_manual_failover();
         self.advance_election();
         self.advance_moves();

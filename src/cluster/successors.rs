@@ -12,7 +12,7 @@ impl ClusterState {
         let next = |key: &NodeKey| {
             let old = self.node(*key);
             let replaced_by =
-                old.replaced_by.filter(|new| !old.is_voter() && self.node(*new).is_newer_in_shard_of(old));
+                old.replaced_by.filter(|new| !old.has_slots() && self.node(*new).is_newer_in_shard_of(old));
             old.primary.or(replaced_by)
         };
         // The limit ends loops, which outdated messages can cause.
@@ -45,11 +45,11 @@ impl ClusterState {
     /// its last slot only to this node.
     pub(super) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
         let node = self.node(successor);
-        if !self.has_failed_voters || !node.runs(Product::Cairn) || !node.is_primary() {
+        if !self.has_failed_owners || !node.runs(Product::Cairn) || !node.is_primary() {
             return;
         }
         let is_predecessor =
-            |old: &Node| old.is_voter() && old.is_failed() && old.shard_id == node.shard_id && old.id != node.id;
+            |old: &Node| old.has_slots() && old.is_failed() && old.shard_id == node.shard_id && old.id != node.id;
         self.keys_of(is_predecessor).into_iter().for_each(|key| self.send_update(link, key));
     }
 }

@@ -23,6 +23,20 @@ pub struct TopologyNode {
     /// The address at which other nodes reach its client port.
     pub peer_address: ClientAddress,
     pub hostname: String,
+    pub is_failed: bool,
+}
+
+/// The node that runs the requests of `standalone-port`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Primary<'t> {
+    Myself,
+    Other(&'t TopologyNode),
+    /// Some slots have no owner.
+    Unknown,
+    /// This node is in no cluster yet.
+    NoCluster,
+    /// Several shards have slots, or slots are moving to a second shard.
+    Several,
 }
 
 /// Who serves a slot, as this node sees it.
@@ -41,6 +55,8 @@ pub struct Topology {
     owners: Box<[NodeIndex; SLOT_COUNT]>,
     migrating_to: BTreeMap<SlotId, NodeIndex>,
     importing_from: BTreeMap<SlotId, NodeIndex>,
+    /// The owners of the slots, up to the second one. Includes [`NO_OWNER`] if a slot has no owner.
+    first_owners: Vec<NodeIndex>,
     myself: NodeIndex,
     my_primary: Option<NodeIndex>,
     /// The slots of atomic moves.
@@ -56,6 +72,17 @@ impl Topology {
             owner if owner == self.myself => SlotOwner::Myself,
             owner if Some(owner) == self.my_primary => SlotOwner::MyPrimary,
             _ => SlotOwner::Other,
+        }
+    }
+
+    pub fn primary(&self) -> Primary<'_> {
+        match *self.first_owners {
+            [NO_OWNER] if self.nodes.len() == 1 => Primary::NoCluster,
+            _ if self.first_owners.contains(&NO_OWNER) => Primary::Unknown,
+            [_] if !self.migrating_to.is_empty() || !self.moving.held.is_empty() => Primary::Several,
+            [owner] if owner == self.myself => Primary::Myself,
+            [owner] => Primary::Other(&self.nodes[usize::from(owner)]),
+            _ => Primary::Several,
         }
     }
 
@@ -134,10 +161,12 @@ impl ClusterState {
                 address: self.client_address(node),
                 peer_address: ClientAddress { ip: node.address.ip.clone(), ports: self.ports_of(node) },
                 hostname: node.hostname.clone(),
+                is_failed: node.is_failed(),
             }
         };
         Topology {
             nodes: known.iter().map(view).collect(),
+            first_owners: owners.chunk_by(|one, next| one == next).map(|run| run[0]).take(2).collect(),
             owners,
             migrating_to: self.key_moves.exports().chain(self.exports_of_primary()).map(indexed).collect(),
             importing_from: self.key_moves.imports().map(indexed).collect(),

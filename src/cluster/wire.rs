@@ -32,13 +32,17 @@ use std::sync::Arc;
 use super::data_claims::{DataClaim, StoredClaim};
 use super::in_sync_set::{InSyncSet, SetVersion};
 use super::in_sync_votes::{Confirmation, OpenVote};
-use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
+use super::message::{
+    Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, StoredVoting, message_flag,
+};
 use super::moves::Answer;
 use super::moves::records::{MoveRecord, RecordKind};
-use super::node::{NodeAddress, flag};
+use super::node::{NodeAddress, Profile, flag};
 use super::node_id::NodeId;
+use super::ports::ClientPorts;
 use super::position::ReplicationId;
 use super::published::LIGHT_BYTES_MIN;
+use super::voters::Voting;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
 use crate::base::slot_set::SlotSet;
@@ -96,6 +100,11 @@ mod extension {
     pub const MOVE_ANSWER: u16 = 0xCA0A;
     /// Only between Cairn nodes: u8 kind, u64 epoch and u64 number of the stored set, the text of a history, a zero.
     pub const DATA_CLAIM: u16 = 0xCA20;
+    /// Only between Cairn nodes: u8 1 if the sender has stored the voters, their text, a zero.
+    pub const VOTING: u16 = 0xCA21;
+    /// Only between Cairn nodes: u8 1 for a witness, u8 1 for little disk space, u16 standalone port and its TLS port,
+    /// u16 Sentinel port and its TLS port, u64 digest of the shared values.
+    pub const PROFILE: u16 = 0xCA22;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -240,6 +249,17 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
         let data = [peer.as_bytes(), &slot.number().to_be_bytes()[..], &[u8::from(*is_import)]].concat();
         put_extension(out, extension::OPEN_SLOT, &data);
     }
+    if let Some(profile) = &extensions.profile {
+        let mut data = vec![u8::from(profile.is_witness), u8::from(profile.has_little_space)];
+        for ClientPorts { tcp, tls } in [profile.standalone_ports, profile.sentinel_ports] {
+            [tcp, tls].into_iter().for_each(|port| put_u16(&mut data, port));
+        }
+        put_u64(&mut data, profile.shared_digest);
+        put_extension(out, extension::PROFILE, &data);
+    }
+    if let Some(StoredVoting { voting, is_stored }) = &extensions.voting {
+        put_extension(out, extension::VOTING, &[vec![u8::from(*is_stored)], text(&voting.to_string())].concat());
+    }
     encode_in_sync_extensions(extensions, out);
     encode_move_extensions(extensions, out);
 }
@@ -323,6 +343,8 @@ impl Extensions {
             self.asks_for_takeover,
             self.confirmation.is_some(),
             self.data_claim.is_some(),
+            self.profile.is_some(),
+            self.voting.is_some(),
         ];
         let listed = [
             self.forgotten.len(),
@@ -393,6 +415,13 @@ impl<'m> FieldReader<'m> {
             4 => DataClaim::Complete(history()?),
             _ => return None,
         })
+    }
+
+    fn profile(&mut self) -> Option<Profile> {
+        let [is_witness, has_little_space] = self.array()?.map(|byte: u8| byte == 1);
+        let mut ports = || Some(ClientPorts { tcp: self.u16()?, tls: self.u16()? });
+        let (standalone_ports, sentinel_ports) = (ports()?, ports()?);
+        Some(Profile { is_witness, has_little_space, standalone_ports, sentinel_ports, shared_digest: self.u64()? })
     }
 
     fn slots(&mut self) -> Option<Arc<SlotSet>> {
@@ -561,6 +590,12 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
             extension::DATA_CLAIM => {
                 extensions.data_claim = FieldReader { bytes: data }.data_claim().or(Some(DataClaim::Pending));
             }
+            extension::PROFILE => extensions.profile = Some(FieldReader { bytes: data }.profile()?),
+            extension::VOTING => {
+                let (is_stored, text) = data.split_first()?;
+                let voting = Voting::parse(&text_until_zero(text)?)?;
+                extensions.voting = Some(StoredVoting { voting, is_stored: *is_stored == 1 });
+            }
             extension::MOVE_RECORD => {
                 let mut data = FieldReader { bytes: data };
                 let (name, peer, epoch, slots) = (data.node_id()?, data.node_id()?, data.u64()?, data.slots()?);
@@ -612,6 +647,15 @@ mod tests {
         let entry = GossipEntry { id, ping_sent_s: 8, pong_received_s: 9, address, flags: 0x55 };
         let extensions = Extensions {
             hostname: Some("node-1.example.org".into()),
+            profile: Some(Profile {
+                is_witness: true,
+                has_little_space: false,
+                standalone_ports: ClientPorts { tcp: 1, tls: 2 },
+                sentinel_ports: ClientPorts { tcp: 3, tls: 4 },
+                shared_digest: u64::MAX,
+            }),
+            voting: Voting::parse(&format!("2:{id},1:{id},3,primaries,{id}"))
+                .map(|voting| StoredVoting { voting, is_stored: true }),
             human_name: Some("one".into()),
             forgotten: vec![(id, 60), (id, 1)],
             shard_id: Some(id),

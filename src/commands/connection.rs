@@ -14,6 +14,7 @@ use crate::base::number::parse_i64;
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::{CloseMode, ReplyMode};
+use crate::engine::cluster::shared::NODE_USER;
 use crate::execution::acl_check::{self, DeniedCall};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{ErrorClass, Protocol, ReplyError};
@@ -95,6 +96,11 @@ pub fn auth(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     (1..args.len()).for_each(|index| cx.redact(index));
     let (user, password) = match args {
+        // A node that has logged in with its key may go on to send a password that has changed since.
+        _ if cx.session.handle.has_flag(flag::NODE) => {
+            cx.reply.ok();
+            return Ok(());
+        }
         [_, user, password] => (*user, *password),
         _ if cx.engine().users.default_user().is_nopass() => {
             return Err(ReplyError::new(
@@ -159,7 +165,7 @@ pub fn hello(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Writes the reply of HELLO.
 fn reply_hello(cx: &mut Cx<'_>) {
-    let mode = if cx.config().cluster_enabled { "cluster" } else { "standalone" };
+    let mode = if cx.is_cluster_mode() { "cluster" } else { "standalone" };
     let id = cx.session.handle.id;
     let proto = cx.session.protocol.number();
     let role = if cx.engine().is_replica() { "replica" } else { "master" };
@@ -190,6 +196,10 @@ fn reply_hello(cx: &mut Cx<'_>) {
 /// session.
 fn log_in(cx: &mut Cx<'_>, name: &[u8], password: &[u8], args: &[&[u8]]) -> CommandResult {
     let engine = cx.engine();
+    if name == NODE_USER && !cx.session.is_standalone() && engine.is_node_password(password) {
+        cx.session.log_in_as_node();
+        return Ok(());
+    }
     let Some(user) = engine.users.get(name).filter(|user| user.accepts_password(password)) else {
         let context = if cx.in_exec { DenialContext::Multi } else { DenialContext::TopLevel };
         let denied = DeniedCall { reason: DenialReason::Auth, object: args[0], username: name, args };

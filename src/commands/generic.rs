@@ -388,7 +388,7 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// SWAPDB index1 index2
 pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if cx.config().cluster_enabled {
+    if cx.is_cluster_mode() && !cx.session.has_final_writes() {
         return Err(ReplyError::new("ERR SWAPDB is not allowed in cluster mode"));
     }
     let databases = cx.keyspace.shared_keyspace().database_count();

@@ -16,6 +16,7 @@ pub mod search;
 mod series;
 mod server;
 mod set;
+pub mod shared;
 mod sketch;
 mod stream;
 mod string;

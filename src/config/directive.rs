@@ -109,6 +109,8 @@ pub const EMPTY_IS_UNSET: u16 = 1 << 7;
 pub const FILE_ONLY: u16 = 1 << 8;
 /// The value decides what a write stores, and Redis does not replicate it. See `write_defaults.rs`.
 pub const WRITE_DEFAULT: u16 = 1 << 9;
+/// The value belongs to one node, so the nodes of a cluster do not share it.
+pub const OF_NODE: u16 = 1 << 10;
 
 impl Directive {
     pub fn has_flag(&self, flag: u16) -> bool {
@@ -117,6 +119,12 @@ impl Directive {
 
     pub fn is_mutable(&self) -> bool {
         self.has_flag(MUTABLE)
+    }
+
+    /// Returns true if CONFIG SET on `standalone-port` changes the directive on all nodes. The directives of TLS and the
+    /// protected directives name files of one machine.
+    pub fn is_shared(&self) -> bool {
+        self.is_mutable() && !self.has_flag(OF_NODE | PROTECTED) && !self.name.starts_with("tls-")
     }
 
     pub fn is_sensitive(&self) -> bool {

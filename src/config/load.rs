@@ -139,6 +139,22 @@ impl Config {
         Ok(())
     }
 
+    pub fn has_standalone_port(&self) -> bool {
+        self.standalone_port > 0 || self.standalone_tls_port > 0
+    }
+
+    fn check_group_ports(&self) -> Result<(), &'static str> {
+        if (self.has_standalone_port() || self.cluster_witness) && !self.cluster_enabled {
+            Err("standalone-port, standalone-tls-port and cluster-witness need cluster-enabled yes")
+        } else if self.sentinel_port > 0 && self.standalone_port == 0 {
+            Err("sentinel-port needs standalone-port")
+        } else if self.sentinel_tls_port > 0 && self.standalone_tls_port == 0 {
+            Err("sentinel-tls-port needs standalone-tls-port")
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns the value of `maxmemory` for the start of a server.
     pub fn initial_maxmemory(&self) -> u64 {
         match self.maxmemory {
@@ -318,6 +334,10 @@ impl ConfigLoader {
         let mut warnings = std::mem::take(&mut self.warnings);
         if self.config.cluster_enabled && self.config.replicaof.is_some() {
             return Err(LoadError::general("replicaof directive not allowed in cluster mode"));
+        }
+        self.config.check_group_ports().map_err(LoadError::general)?;
+        if self.config.has_standalone_port() && self.config.cluster_databases == 1 {
+            self.config.cluster_databases = self.config.databases;
         }
         if self.config.cluster_enabled && self.config.databases != self.config.cluster_databases {
             warnings.push(format!(

@@ -60,9 +60,9 @@ section "Network" {
     /// Addresses to listen on, at most 16. `*` means all IPv4 addresses, `::*` all IPv6 addresses. If an address starts
     /// with `-`, the server also starts if this address is not available.
     bind: Vec<String> = vec![string("*"), string("-::*")], "bind", Special("addresses, or \"\" for none"),
-        [MUTABLE MULTI_ARG], Supported;
+        [MUTABLE OF_NODE MULTI_ARG], Supported;
     /// TCP port for clients. 0 means that the server does not listen on TCP.
-    port: u16 = 6379, "port", Integer(0, 65535), [MUTABLE], Supported;
+    port: u16 = 6379, "port", Integer(0, 65535), [MUTABLE OF_NODE], Supported;
     /// Reject connections from other machines if the default user has no password.
     protected_mode: bool = true, "protected-mode", Bool, [MUTABLE], Supported;
     /// Maximum number of connections that wait to be accepted. The kernel also limits it to net.core.somaxconn.
@@ -78,7 +78,7 @@ section "Network" {
     /// probes.
     tcp_keepalive: u32 = 300, "tcp-keepalive", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Local address for replication, the cluster and MIGRATE. Empty means that the system chooses it.
-    bind_source_addr: String = unset(), "bind-source-addr", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET],
+    bind_source_addr: String = unset(), "bind-source-addr", Text(TextFormat::Any), [MUTABLE OF_NODE EMPTY_IS_UNSET],
         Supported;
     /// Mark of the listening sockets for packet filters and routing rules. 0 means none.
     socket_mark_id: u32 = 0, "socket-mark-id", Integer(0, UINT_MAX), [],
@@ -108,7 +108,7 @@ section "Metrics and the page" {
         [MULTI_ARG], Supported;
     /// Host names that may stand in a URL of metrics-port. IP addresses and localhost are always allowed.
     /// Names without a dot are also allowed if each enabled user needs a password.
-    metrics_hosts: Vec<String> = vec![], "metrics-hosts", Special("host names"), [MUTABLE MULTI_ARG], Supported;
+    metrics_hosts: Vec<String> = vec![], "metrics-hosts", Special("host names"), [MUTABLE OF_NODE MULTI_ARG], Supported;
 }
 
 section "TLS" {
@@ -215,7 +215,7 @@ section "General" {
     /// Title in the process list. It may contain the variables {title}, {listen-addr}, {server-mode}, {config-file},
     /// {port}, {tls-port} and {unixsocket}.
     proc_title_template: ByteString = string("{title} {listen-addr} {server-mode}"), "proc-title-template",
-        Text(TextFormat::TitleTemplate), [MUTABLE], Supported;
+        Text(TextFormat::TitleTemplate), [MUTABLE OF_NODE], Supported;
     /// Locale that determines the order of strings in SORT ALPHA and in Lua. Empty means the locale of the environment.
     locale_collate: ByteString = unset(), "locale-collate", Text(TextFormat::Any), [MUTABLE],
         Only(&["", "C", "POSIX", "C.UTF-8", "C.utf8"], "Strings are always compared byte by byte, also for SORT with STORE.");
@@ -247,7 +247,7 @@ section "General" {
     /// Only in Cairn: the version in the replies of INFO and HELLO, for programs that need a certain one.
     redis_version: String = string(REDIS_VERSION), "redis-version", Text(TextFormat::Version), [MUTABLE], Supported;
     /// The zone of this server. Clients can prefer replicas in their own zone.
-    availability_zone: ByteString = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE EMPTY_IS_UNSET],
+    availability_zone: ByteString = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE OF_NODE EMPTY_IS_UNSET],
         Supported;
     /// Seed of the hash function. With the same seed and the same build of Cairn, SCAN, HSCAN, SSCAN and ZSCAN can continue
     /// on another server. Keep it secret: a client that knows it can choose keys that collide. Empty means a random seed.
@@ -270,7 +270,7 @@ section "Workers" {
     io_threads: usize = 0, "io-threads", Integer(0, 256), [], Supported;
     /// Let a busy worker send the replies of many clients with one system call. If the system does not allow io_uring,
     /// the server runs without it.
-    io_uring: bool = true, "io-uring", Bool, [MUTABLE], Supported;
+    io_uring: bool = true, "io-uring", Bool, [MUTABLE OF_NODE], Supported;
     /// Also read and parse requests in the I/O threads.
     io_threads_do_reads: bool = false, "io-threads-do-reads", Bool, [],
         NoEffect("Each worker always reads, runs and answers the requests of its connections.");
@@ -397,11 +397,11 @@ section "Memory" {
         NoEffect("A replica always frees its old data in the background.");
     /// Set the out-of-memory score of the process to oom-score-adj-values: `relative` (or `yes`) adds the value to the
     /// score at the start, `absolute` replaces the score. The kernel first kills processes with high scores.
-    oom_score_adj: OomScoreAdj = OomScoreAdj::No, "oom-score-adj", Enum(OomScoreAdj::NAMES), [MUTABLE], Supported;
+    oom_score_adj: OomScoreAdj = OomScoreAdj::No, "oom-score-adj", Enum(OomScoreAdj::NAMES), [MUTABLE OF_NODE], Supported;
     /// Out-of-memory scores of a primary, a replica and a child process, from -2000 to 2000. Cairn has no child
     /// processes.
     oom_score_adj_values: [i32; 3] = [0, 200, 800], "oom-score-adj-values", Special("primary replica child"),
-        [MUTABLE MULTI_ARG], Supported;
+        [MUTABLE OF_NODE MULTI_ARG], Supported;
     /// Let SCAN and RANDOMKEY remove expired keys in transactions and scripts.
     lazyexpire_nested_arbitrary_keys: bool = true, "lazyexpire-nested-arbitrary-keys",
         Bool, [MUTABLE HIDDEN], NoEffect("These commands always remove the expired keys that they find.");
@@ -520,15 +520,15 @@ section "Replication" {
         Supported;
     /// Address that the replica reports to its primary. Empty means the address of the connection.
     replica_announce_ip: String = unset(), "replica-announce-ip" | "slave-announce-ip", Text(TextFormat::Any),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// Port that the replica reports to its primary. 0 means its own port.
-    replica_announce_port: u16 = 0, "replica-announce-port" | "slave-announce-port", Integer(0, 65535), [MUTABLE],
+    replica_announce_port: u16 = 0, "replica-announce-port" | "slave-announce-port", Integer(0, 65535), [MUTABLE OF_NODE],
         Supported;
     /// Show the replica in Sentinel.
-    replica_announced: bool = true, "replica-announced", Bool, [MUTABLE], Supported;
+    replica_announced: bool = true, "replica-announced", Bool, [MUTABLE OF_NODE], Supported;
     /// Priority of the replica in Sentinel, which promotes the replica with the lowest number. 0 means that Sentinel
     /// never promotes it.
-    replica_priority: u32 = 100, "replica-priority" | "slave-priority", Integer(0, INT_MAX), [MUTABLE], Supported;
+    replica_priority: u32 = 100, "replica-priority" | "slave-priority", Integer(0, INT_MAX), [MUTABLE OF_NODE], Supported;
     /// If a replica cannot write to its disk, continue instead of stopping the server.
     replica_ignore_disk_write_errors: bool = false, "replica-ignore-disk-write-errors", Bool, [MUTABLE],
         NoEffect("A replica that cannot write its log disconnects from its primary until it can.");
@@ -623,6 +623,22 @@ section "Cluster" {
     /// Number of databases of a cluster node. All nodes must have the same number. With 1, clients can only use
     /// database 0, as in Redis.
     cluster_databases: u32 = 1, "cluster-databases", Integer(1, INT_MAX), [], Supported;
+    /// Port on which this node serves the whole cluster as one Redis primary. 0 means none. The cluster must have one
+    /// shard. With such a port, the default of cluster-databases is the value of databases.
+    standalone_port: u16 = 0, "standalone-port", Integer(0, 65535), [], Supported;
+    /// Like standalone-port, with TLS.
+    standalone_tls_port: u16 = 0, "standalone-tls-port", Integer(0, 65535), [], Supported;
+    /// Port on which this node answers as a Redis Sentinel. It names the standalone-port of the primary. 0 means none.
+    sentinel_port: u16 = 0, "sentinel-port", Integer(0, 65535), [], Supported;
+    /// Like sentinel-port, with TLS. It names the standalone-tls-port.
+    sentinel_tls_port: u16 = 0, "sentinel-tls-port", Integer(0, 65535), [], Supported;
+    /// Name under which clients of sentinel-port ask for the primary.
+    sentinel_name: ByteString = string("mymaster"), "sentinel-name", Text(TextFormat::NodeName), [MUTABLE], Supported;
+    /// Password for clients of sentinel-port. Empty means that they need none.
+    sentinel_password: ByteString = unset(), "sentinel-password", Text(TextFormat::Any),
+        [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
+    /// The node votes in a cluster with one or two shards, and takes no data.
+    cluster_witness: bool = false, "cluster-witness", Bool, [], Supported;
     /// Port of the cluster bus. 0 means the client port plus 10000.
     cluster_port: u16 = 0, "cluster-port", Integer(0, 65535), [], Supported;
     /// Maximum age of a replica's data for a failover, as a multiple of cluster-node-timeout. 0 means no maximum.
@@ -636,7 +652,7 @@ section "Cluster" {
     cluster_require_full_coverage: bool = true, "cluster-require-full-coverage", Bool, [MUTABLE], Supported;
     /// Never start a failover from this replica.
     cluster_replica_no_failover: bool = false, "cluster-replica-no-failover" | "cluster-slave-no-failover", Bool,
-        [MUTABLE], Supported;
+        [MUTABLE OF_NODE], Supported;
     /// Answer reads while the cluster is down.
     cluster_allow_reads_when_down: bool = false, "cluster-allow-reads-when-down", Bool, [MUTABLE], Supported;
     /// Allow sharded publish and subscribe while the cluster is down.
@@ -650,19 +666,19 @@ section "Cluster" {
         EnumSet(SlotMetrics::NAMES), [MUTABLE MULTI_ARG], Supported;
     /// Address that the node announces, at most 45 characters. Empty means the address that the other nodes see.
     cluster_announce_ip: String = unset(), "cluster-announce-ip", Text(TextFormat::NodeAddress),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// Client port that the node announces. 0 means the value of port.
-    cluster_announce_port: u16 = 0, "cluster-announce-port", Integer(0, 65535), [MUTABLE], Supported;
+    cluster_announce_port: u16 = 0, "cluster-announce-port", Integer(0, 65535), [MUTABLE OF_NODE], Supported;
     /// TLS port that the node announces. 0 means the value of tls-port.
-    cluster_announce_tls_port: u16 = 0, "cluster-announce-tls-port", Integer(0, 65535), [MUTABLE], Supported;
+    cluster_announce_tls_port: u16 = 0, "cluster-announce-tls-port", Integer(0, 65535), [MUTABLE OF_NODE], Supported;
     /// Bus port that the node announces. 0 means the real bus port.
-    cluster_announce_bus_port: u16 = 0, "cluster-announce-bus-port", Integer(0, 65535), [MUTABLE], Supported;
+    cluster_announce_bus_port: u16 = 0, "cluster-announce-bus-port", Integer(0, 65535), [MUTABLE OF_NODE], Supported;
     /// Host name that the node announces.
     cluster_announce_hostname: String = unset(), "cluster-announce-hostname", Text(TextFormat::Hostname),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// Readable name of the node in log messages, without spaces and commas.
     cluster_announce_human_nodename: ByteString = unset(), "cluster-announce-human-nodename", Text(TextFormat::NodeName),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// How the node names other nodes to clients: by address, by host name, or not at all.
     cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip, "cluster-preferred-endpoint-type",
         Enum(EndpointType::NAMES), [MUTABLE], Supported;
@@ -670,15 +686,15 @@ section "Cluster" {
     cluster_ping_interval: i64 = 0, "cluster-ping-interval", Integer(0, LONG_MAX), [MUTABLE HIDDEN], TEST_ONLY;
     /// IPv4 address that the node announces to clients.
     cluster_announce_client_ipv4: String = unset(), "cluster-announce-client-ipv4", Text(TextFormat::Ipv4),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// IPv6 address that the node announces to clients.
     cluster_announce_client_ipv6: String = unset(), "cluster-announce-client-ipv6", Text(TextFormat::Ipv6),
-        [MUTABLE EMPTY_IS_UNSET], Supported;
+        [MUTABLE OF_NODE EMPTY_IS_UNSET], Supported;
     /// Port that the node announces to clients.
-    cluster_announce_client_port: u16 = 0, "cluster-announce-client-port", Integer(0, 65535), [MUTABLE],
+    cluster_announce_client_port: u16 = 0, "cluster-announce-client-port", Integer(0, 65535), [MUTABLE OF_NODE],
         Supported;
     /// TLS port that the node announces to clients.
-    cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE], Supported;
+    cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE OF_NODE], Supported;
     /// Seconds for which a node cannot return after CLUSTER FORGET.
     cluster_blacklist_ttl: u64 = 60, "cluster-blacklist-ttl", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Milliseconds after which CLUSTER FAILOVER gives up.

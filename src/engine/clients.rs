@@ -94,6 +94,12 @@ pub mod flag {
     pub const IMPORT_SOURCE: u32 = 1 << 20;
     /// The client has sent READONLY.
     pub const READS_REPLICAS: u32 = 1 << 21;
+    /// The client has connected to the `standalone-port` of this node or of another node.
+    pub const STANDALONE: u32 = 1 << 22;
+    /// Another node runs the requests of the client.
+    pub const FORWARDED: u32 = 1 << 23;
+    /// The client is a node of the cluster, and has logged in with its key.
+    pub const NODE: u32 = 1 << 24;
 }
 
 /// The keys that a client watches, for INFO and CLIENT LIST.

@@ -22,6 +22,7 @@ pub mod bus_outbox;
 pub mod foreign_keys;
 pub mod migration;
 pub mod role;
+pub mod shared;
 pub mod slot_change;
 pub mod slot_imports;
 pub mod slots;
@@ -31,22 +32,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use tokio::sync::Notify;
 
 use self::actions::{ActionRunner, ClusterDriver};
 use self::bus_outbox::{BusOutbox, Wake};
+use self::shared::SharedState;
 use self::slot_imports::SlotImports;
+use super::clients::flag;
 use super::messages::pubsub::SubscriptionKind;
 use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
+use crate::cluster::full_disk::Disk;
 use crate::cluster::moves::MoveName;
 use crate::cluster::node::{ClientView, NodeAddress};
 use crate::cluster::ports::ClientPorts;
 use crate::cluster::position::{ReplicationId, ShardData};
 use crate::cluster::step::PrimaryLink;
-use crate::cluster::topology::SlotOwner;
+use crate::cluster::topology::{Primary, SlotOwner};
 use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings, SlotSet, Topology};
 use crate::config::Config;
 use crate::metrics::counter::SharedCounter;
@@ -66,6 +71,13 @@ pub struct Cluster {
     /// True if the states of the slots do not match the topology yet. Then commands must read the topology itself.
     /// Changes only while `topology` is locked.
     is_topology_new: AtomicBool,
+    /// True if the topology has [`Primary::Myself`]. Changes only while `topology` is locked.
+    has_all_slots: AtomicBool,
+    /// Notifies all waiters of each new topology.
+    pub topology_changed: Notify,
+    /// Does not change after the start.
+    has_standalone_port: AtomicBool,
+    pub shared: SharedState,
     /// The slots that have the state `NOT_OWNED`, and those that have the state `HIDDEN`. Only `apply_topology` locks
     /// these sets, before it locks slots.
     marked_slots: Mutex<[SlotSet; 2]>,
@@ -104,8 +116,9 @@ pub type BusDelay<'a> = RwLockWriteGuard<'a, ()>;
 impl Cluster {
     /// Turns cluster mode on. Called once, before the server accepts clients.
     pub fn start(&self, state: ClusterState, driver: Box<dyn ClusterDriver>) {
-        *self.topology.write() = Some(Arc::new(state.topology()));
-        self.is_topology_new.store(true, Ordering::Release);
+        self.publish_topology(state.topology());
+        let has_standalone_port = state.myself().profile.standalone_ports != ClientPorts::default();
+        self.has_standalone_port.store(has_standalone_port, Ordering::Relaxed);
         *self.state.lock() = Some(Box::new(state));
         // `set` cannot fail, because the driver is set only once.
         let _ = self.driver.set(driver);
@@ -114,6 +127,25 @@ impl Cluster {
     #[inline]
     pub fn is_enabled(&self) -> bool {
         self.driver.get().is_some()
+    }
+
+    /// Returns true if a value must not refer to a key in another slot.
+    #[inline]
+    pub fn keeps_slots_apart(&self) -> bool {
+        self.is_enabled() && !self.has_standalone_port.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub fn has_all_slots(&self) -> bool {
+        self.has_all_slots.load(Ordering::Acquire)
+    }
+
+    fn publish_topology(&self, new: Topology) {
+        let mut topology = self.topology.write();
+        self.has_all_slots.store(new.primary() == Primary::Myself, Ordering::Release);
+        *topology = Some(Arc::new(new));
+        self.is_topology_new.store(true, Ordering::Release);
+        self.topology_changed.notify_waiters();
     }
 
     /// Returns the topology, or `None` if cluster mode is off.
@@ -205,6 +237,9 @@ pub fn cluster_settings(config: &Config) -> Settings {
             tls_port: Some(config.cluster_announce_client_tls_port).filter(|port| *port > 0),
             zone: Some(config.availability_zone.to_string()).filter(|zone| !zone.is_empty()),
         },
+        is_witness: config.cluster_witness,
+        standalone_ports: ClientPorts { tcp: config.standalone_port, tls: config.standalone_tls_port },
+        sentinel_ports: ClientPorts { tcp: config.sentinel_port, tls: config.sentinel_tls_port },
     }
 }
 
@@ -249,7 +284,14 @@ impl Engine {
             Some((_, LinkEnd::Drained)) => PrimaryLink::Drained,
             Some((_, LinkEnd::Unknown)) | None => PrimaryLink::Down,
         };
+        let disk = match self.effect_sink() {
+            Some(log) if log.has_failed() => Disk::Failed,
+            Some(log) if !log.is_running() => Disk::Full,
+            Some(log) if log.space().is_some_and(|space| space.is_scarce()) => Disk::Scarce,
+            Some(_) | None => Disk::Roomy,
+        };
         Environment {
+            disk,
             now_ms: clock::steady_ms(),
             unix_ms: clock::unix_ms(),
             replication_id,
@@ -333,9 +375,7 @@ impl Engine {
         self.cluster.write_permission_until_ms.store(permission_ms, Ordering::Release);
         if actions.iter().any(|action| matches!(action, Action::UpdateTopology)) {
             // The topology is replaced while the state is locked, so that an older topology cannot replace a newer one.
-            let mut topology = self.cluster.topology.write();
-            *topology = Some(Arc::new(state.topology()));
-            self.cluster.is_topology_new.store(true, Ordering::Release);
+            self.cluster.publish_topology(state.topology());
         }
         let is_down = !state.is_ok() || permission_ms <= clock::steady_ms();
         self.persistence.set_restriction(restriction::CLUSTER_DOWN, is_down);
@@ -362,6 +402,13 @@ impl Engine {
         {
             self.persistence.set_restriction(restriction::CLUSTER_DOWN, true);
         }
+    }
+
+    /// Returns true if this node may run the requests of `standalone-port` now.
+    #[inline]
+    pub fn serves_standalone_clients(&self) -> bool {
+        let forbidding = restriction::IS_REPLICA | restriction::CLUSTER_DOWN;
+        self.cluster.has_all_slots() && self.persistence.restrictions() & forbidding == 0
     }
 
     /// Returns true if this node is already a primary in the topology, but still acts as a replica. The role changes
@@ -394,10 +441,18 @@ impl Engine {
             }
         }
         for client in self.clients.all() {
+            let is_standalone = client.has_flag(flag::STANDALONE);
+            let is_lost = |slot: &SlotId| match is_standalone {
+                true => topology.primary() != Primary::Myself,
+                false => !topology.is_ok || !may_serve(&topology, *slot),
+            };
             if let Some(blocked) = client.blocked_on_keys.lock().clone()
-                && blocked.call.slots.first().is_some_and(|slot| !topology.is_ok || !may_serve(&topology, *slot))
+                && blocked.call.slots.first().is_some_and(is_lost)
             {
                 blocked.cancel_for_redirect();
+            }
+            if is_standalone {
+                client.wake();
             }
             if client.subscription_counts[SubscriptionKind::ShardChannel as usize].load(Ordering::Relaxed) > 0 {
                 client.send_request(|requests| requests.check_shard_channels = true);

@@ -106,6 +106,8 @@ pub struct Replication {
     pub role: ReplicaRole,
     /// The replication ids of this data set. Change them with [`Engine::change_replication_ids`].
     pub ids: Mutex<ReplicationIds>,
+    /// Number of changes of the current id.
+    pub id_changes: AtomicU64,
     pub unshared_writes: UnsharedWrites,
     pub rewind: Mutex<RewindState>,
     /// True if a write of a primary has changed a time series in a slot that its arguments do not name.

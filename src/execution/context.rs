@@ -54,6 +54,11 @@ impl<'a> Cx<'a> {
         &self.worker.engine
     }
 
+    /// Returns true if the client sees this server as a node of a cluster.
+    pub fn is_cluster_mode(&self) -> bool {
+        self.config().cluster_enabled && !self.session.is_standalone()
+    }
+
     pub fn config(&self) -> &'a Arc<Config> {
         self.worker.config()
     }

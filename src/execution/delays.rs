@@ -62,6 +62,8 @@ pub(super) enum Access {
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
 /// The request needs a slot that is handed over to another shard. The client tries again a little later.
 pub(super) const HANDOVER: DelayReason = DelayReason::Throttle { delay_ms: 1 };
+/// The request comes from `standalone-port`, and this node cannot run it now. Its connection decides what happens next.
+pub(super) const NO_PRIMARY: DelayReason = DelayReason::LongWork { delay_ms: 1 };
 /// The request waits for disk space. It leaves the queues for slots, so that it delays no reads.
 const DISK_FULL: DelayReason = DelayReason::Throttle { delay_ms: 1 };
 /// Time after which a publisher checks again if the cluster bus has room.
@@ -214,6 +216,9 @@ impl BatchRunner<'_> {
         let is_cluster_up = || self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true);
         let can_retry = !session.waits_for_locks();
         NotRun::Delayed(match refusal {
+            Refusal::ClusterDown | Refusal::ReadOnlyReplica | Refusal::StaleReplica if session.is_standalone() => {
+                NO_PRIMARY
+            }
             Refusal::HandingOver if can_retry => HANDOVER,
             Refusal::Log(_) if self.may_wait_for_space(session) => DISK_FULL,
             Refusal::BusyScript { .. } if can_retry && session.must_obey() => SLOTS_BUSY,

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use super::admission::Admission;
 use super::blocking;
-use super::delays::{DelayReason, SLOTS_BUSY};
+use super::delays::{DelayReason, NO_PRIMARY, SLOTS_BUSY};
 use super::execute::Output;
 use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
@@ -240,6 +240,9 @@ impl<'e> BatchRunner<'e> {
             session.refresh_user(&self.engine.users);
         }
         self.engine.check_write_permission();
+        if session.is_standalone() && !self.engine.serves_standalone_clients() {
+            return Some(BatchProgress { completed: 0, delay_reason: Some(NO_PRIMARY) });
+        }
         let (mut started, mut slice_ns) = (clock::raw_ticks(), 0);
         for (index, resolved) in resolved.iter().enumerate() {
             let args = batch.args(index);

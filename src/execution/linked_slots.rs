@@ -8,7 +8,7 @@
 //! | in a transaction or a script, from a primary or from a file | has the serial lock, and waits. For a client, a busy script ends the wait |
 //! | RENAME in a transaction or a script without this lock | waits for a second, and then fails |
 //!
-//! In a cluster, a link to another slot has no effect.
+//! In a cluster without `standalone-port`, a link to another slot has no effect.
 
 use super::context::{CommandResult, Cx};
 use super::registry::Command;
@@ -47,7 +47,7 @@ pub(super) fn for_request(
     command: &Command,
     args: &[&[u8]],
 ) -> Option<RequiredSlots> {
-    if engine.cluster.is_enabled() {
+    if engine.cluster.keeps_slots_apart() {
         None
     } else if cannot_run_again(session) {
         Some(slots_with_serial_lock(command, args))
@@ -59,13 +59,13 @@ pub(super) fn for_request(
 /// Returns true if a transaction with this command needs the serial lock.
 pub(super) fn needs_serial_lock(engine: &Engine, session: &Session, command: &Command) -> bool {
     let is_needed = command.usually_follows_links() || command.has(FOLLOWS_LINKS) && cannot_run_again(session);
-    is_needed && !engine.cluster.is_enabled()
+    is_needed && !engine.cluster.keeps_slots_apart()
 }
 
 impl Engine {
     /// Returns true if a rule can link these keys: they differ, and in a cluster they have the same slot.
     pub fn may_link(&self, key: &[u8], other: &[u8]) -> bool {
-        key != other && (!self.cluster.is_enabled() || SlotId::of_key(key) == SlotId::of_key(other))
+        key != other && (!self.cluster.keeps_slots_apart() || SlotId::of_key(key) == SlotId::of_key(other))
     }
 }
 

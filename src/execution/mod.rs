@@ -40,6 +40,7 @@ mod reply_memory;
 mod request;
 pub mod required_slots;
 pub mod scripts;
+pub mod session_state;
 pub(crate) mod shared_replies;
 pub mod slot_filter;
 mod slot_locks;

@@ -1,7 +1,8 @@
 //! Decides if this node of a cluster may run a request. If not, the request is redirected to another node, or
 //! refused.
 //!
-//! All keys of a request must be in one slot, but can be in several databases. The checks run in the same order as in
+//! All keys of a request must be in one slot, but can be in several databases. On `standalone-port`, they can be in any
+//! slots. The checks run in the same order as in
 //! Redis, after the slots are locked. The checks also run before a command is queued for EXEC, and before the server
 //! replies with an error about its own state, because another node may be able to run the command.
 
@@ -183,6 +184,9 @@ pub fn check(
     mut exists: impl FnMut(DbIndex, &[u8]) -> bool,
 ) -> Result<Option<SlotId>, Unserved> {
     let engine = &worker.engine;
+    if session.is_standalone() {
+        return if engine.serves_standalone_clients() { Ok(None) } else { Err(Refusal::ClusterDown.into()) };
+    }
     let Some(topology) = engine.cluster.topology() else { return Ok(None) };
     let queued: Vec<_> = if command.has(RUNS_QUEUE) { queue::requests(session).collect() } else { Vec::new() };
     let mut routed = RoutedKeys::new(engine, session);

@@ -47,7 +47,11 @@ impl fmt::Display for ReplayError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReplayError::NoSuchDatabase(db) => {
-                write!(formatter, "there is data in database {db}, so the directive \"databases\" must be above {db}")
+                write!(
+                    formatter,
+                    "there is data in database {db}, so the server needs more than {db} databases. \
+                     Raise \"databases\", or in a cluster \"cluster-databases\""
+                )
             }
             ReplayError::InvalidEffect(reason) => formatter.write_str(reason),
         }

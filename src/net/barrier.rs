@@ -244,9 +244,11 @@ impl Barrier {
                 // The runtime checks the sockets, and queues their tasks before this one.
                 tokio::task::yield_now().await;
             }
-            // First run the other tasks that have yielded, and then the requests that these tasks have deferred.
-            let_queued_tasks_run().await;
-            let_queued_tasks_run().await;
+            // Run the other tasks that have yielded, the clients of other nodes that these tasks have woken, and the
+            // requests that any of them have deferred.
+            for _ in 0..3 {
+                let_queued_tasks_run().await;
+            }
             let end_id = self.next_delayed_id.get();
             while gate.delayed.borrow().first().is_some_and(|id| *id < end_id) {
                 gate.delay_ended.notified().await;

@@ -13,13 +13,16 @@ mod deferred_replies;
 mod deferred_requests;
 mod delay;
 mod ending;
+mod forwarded;
 mod held_replies;
+mod link;
 mod low_water_mark;
 mod output_buffer;
 mod read;
 mod replication;
 mod reply_batch;
 mod run;
+mod standalone;
 mod timer;
 mod write;
 
@@ -39,8 +42,10 @@ use self::output_buffer::OutputBuffer;
 use self::replication::ack_socket::AckSocket;
 use self::replication::catch_up::CatchUp;
 use self::replication::replica_sender::ReplicaSender;
+use self::standalone::{Place, Standalone};
 use self::timer::{Timer, wake_at};
 use super::barrier::DelayedInput;
+use super::forwarding::IncomingLink;
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
 use crate::acl::Users;
@@ -112,6 +117,10 @@ pub struct Connection {
     ack_socket: AckSocket,
     /// Only used if the client is the primary.
     link_end: LinkEnd,
+    /// Set for a client of `standalone-port`.
+    standalone: Option<Box<Standalone>>,
+    /// Set if the client is another node, which forwards the requests of its clients.
+    link: Option<Box<IncomingLink>>,
     /// The other connections of the worker must run next.
     must_yield: bool,
     /// Other threads may write messages to the socket until the next poll.
@@ -133,10 +142,13 @@ impl Connection {
         user: Option<SharedUser>,
     ) -> Connection {
         let mut session = Session::new(handle.clone(), users);
+        let standalone = session.is_standalone().then(|| Standalone::new(user.as_ref()));
         if let Some(user) = user {
             session.log_in(user, users);
         }
-        Connection::with_session(socket, session, shared, Vec::new())
+        let mut connection = Connection::with_session(socket, session, shared, Vec::new());
+        connection.standalone = standalone;
+        connection
     }
 
     /// Creates the connection to the primary. `first_bytes` is the part of the replication stream that was already
@@ -191,12 +203,14 @@ impl Connection {
             catch_up: None,
             ack_socket: AckSocket::None,
             link_end: LinkEnd::Unknown,
+            standalone: None,
+            link: None,
             must_yield: false,
             is_socket_shared: false,
         }
     }
 
-    pub fn input_socket(&self) -> BorrowedFd<'_> {
+    pub fn input_socket(&self) -> Option<BorrowedFd<'_>> {
         self.socket.input_fd()
     }
 
@@ -213,6 +227,9 @@ impl Connection {
         self.send_deferred(cx, &shared.executor.worker);
         if self.reset_low_water_mark().is_err() {
             return Poll::Ready(ConnectionEnd::Closed);
+        }
+        if self.link.is_some() {
+            return self.serve_link(cx, shared);
         }
         let began = clock::raw_ticks();
         for round in 1.. {
@@ -249,6 +266,13 @@ impl Connection {
             if self.session.close_mode == CloseMode::CloseAfterReply {
                 self.handle.advance_state(ClientState::Closing);
                 return if self.unsent.len() == 0 { Poll::Ready(ConnectionEnd::Closed) } else { Poll::Pending };
+            }
+            if self.standalone.is_some() {
+                match ready!(self.find_primary(cx, shared)) {
+                    Place::Here => {}
+                    Place::Changed if round < ROUNDS_PER_POLL_MAX => continue,
+                    Place::Changed => break,
+                }
             }
             if self.is_delayed(cx, shared) || self.is_blocked(cx, shared) {
                 return self.read_ahead(cx, shared);
@@ -306,6 +330,7 @@ impl Connection {
         // A task with more input could wake itself again and again, while the runtime checks no other socket.
         self.session.close_mode == CloseMode::KeepOpen
             && !self.session.must_obey()
+            && self.socket.remote().is_none()
             && self.socket.poll_input(cx).is_pending()
     }
 
@@ -424,6 +449,7 @@ impl Future for ConnectionTask {
         let shared = connection.worker_shared.clone();
         let end = connection.advance(cx, &mut shared.borrow_mut());
         if end.is_pending() {
+            connection.report_progress();
             connection.share_socket();
         }
         end.map(|ConnectionEnd::Closed| ())

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use super::client::set_socket_options;
+use super::sentinel;
 use super::socket::AcceptedSocket;
 use super::worker::{ConnectionKind, NewConnection, WorkerHandle};
 use crate::acl::user::SharedUser;
@@ -36,7 +37,7 @@ default user. In this mode connections are only accepted from the loopback inter
 other machines set a password for the default user (directive 'requirepass'), or, where the network is trusted, \
 turn protected mode off with 'CONFIG SET protected-mode no' from this machine or with the directive \
 'protected-mode no'.\r\n";
-const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
+pub(super) const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
 const MAX_CLUSTER_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients + cluster connections reached\r\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,24 +47,51 @@ pub enum Transport {
 }
 
 impl Transport {
-    pub const ALL: [Transport; 2] = [Transport::Tcp, Transport::Tls];
-
-    pub fn port(self, config: &Config) -> u16 {
-        if self == Transport::Tls { config.tls_port } else { config.port }
-    }
-
-    pub fn port_directive(self) -> &'static str {
-        if self == Transport::Tls { "tls-port" } else { "port" }
-    }
-
     pub fn name(self) -> &'static str {
         if self == Transport::Tls { "TLS" } else { "TCP" }
     }
 }
 
-/// All listeners of `port`, or all of `tls-port`. Each one has a task that accepts its connections.
-pub struct TcpListeners {
+/// How a server answers on a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// As itself: a single server, or one node of a cluster.
+    Node,
+    Standalone,
+    Sentinel,
+}
+
+/// A directive with a port for clients.
+#[derive(Clone, Copy)]
+pub struct Port {
+    pub directive: &'static str,
+    pub service: Service,
     pub transport: Transport,
+    number: fn(&Config) -> u16,
+}
+
+impl Port {
+    pub const ALL: [Port; 6] = [
+        Port::new("port", Service::Node, Transport::Tcp, |config| config.port),
+        Port::new("tls-port", Service::Node, Transport::Tls, |config| config.tls_port),
+        Port::new("standalone-port", Service::Standalone, Transport::Tcp, |config| config.standalone_port),
+        Port::new("standalone-tls-port", Service::Standalone, Transport::Tls, |config| config.standalone_tls_port),
+        Port::new("sentinel-port", Service::Sentinel, Transport::Tcp, |config| config.sentinel_port),
+        Port::new("sentinel-tls-port", Service::Sentinel, Transport::Tls, |config| config.sentinel_tls_port),
+    ];
+
+    const fn new(directive: &'static str, service: Service, transport: Transport, number: fn(&Config) -> u16) -> Port {
+        Port { directive, service, transport, number }
+    }
+
+    pub fn number(self, config: &Config) -> u16 {
+        (self.number)(config)
+    }
+}
+
+/// All listeners of one [`Port`]. Each one has a task that accepts its connections.
+pub struct TcpListeners {
+    pub port: Port,
     runtime: Handle,
     listeners: Mutex<Vec<BoundListener>>,
 }
@@ -95,8 +123,8 @@ pub struct PreparedListeners {
 
 impl TcpListeners {
     /// `runtime` runs the tasks that accept connections.
-    pub fn new(runtime: Handle, transport: Transport) -> TcpListeners {
-        TcpListeners { transport, runtime, listeners: Mutex::default() }
+    pub fn new(runtime: Handle, port: Port) -> TcpListeners {
+        TcpListeners { port, runtime, listeners: Mutex::default() }
     }
 
     /// Stops all listeners.
@@ -114,7 +142,7 @@ impl TcpListeners {
         let bind_all = || self.bind_missing(config).into_iter().collect::<io::Result<_>>();
         let new = match bind_all() {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                let port = self.transport.port(config);
+                let port = self.port.number(config);
                 self.listeners.lock().retain(|known| known.port != port || config.bind.contains(&known.address));
                 bind_all()
             }
@@ -133,19 +161,19 @@ impl TcpListeners {
     }
 
     fn addresses<'a>(&self, config: &'a Config) -> &'a [String] {
-        if self.transport.port(config) == 0 { &[] } else { &config.bind }
+        if self.port.number(config) == 0 { &[] } else { &config.bind }
     }
 
     fn bind_missing(&self, config: &Config) -> Vec<io::Result<(String, TcpListener)>> {
         let _entered = self.runtime.enter();
-        let (bound, port) = (self.listeners.lock(), self.transport.port(config));
+        let (bound, port) = (self.listeners.lock(), self.port.number(config));
         let is_missing = |entry: &&String| !bound.iter().any(|known| known.port == port && known.address == **entry);
         let bind = |entry: &String| Ok(bind_entry(entry, port, config.tcp_backlog)?.map(|new| (entry.clone(), new)));
         self.addresses(config).iter().filter(is_missing).map(bind).filter_map(Result::transpose).collect()
     }
 
     fn prepared(&self, config: &Config, new: Vec<(String, TcpListener)>) -> PreparedListeners {
-        PreparedListeners { port: self.transport.port(config), addresses: self.addresses(config).to_vec(), new }
+        PreparedListeners { port: self.port.number(config), addresses: self.addresses(config).to_vec(), new }
     }
 
     /// Accepts connections on the prepared listeners, and stops all listeners that are not in the new configuration.
@@ -156,7 +184,7 @@ impl TcpListeners {
         bound.retain(|known| known.port == port && addresses.contains(&known.address));
         bound.extend(new.into_iter().map(|(address, listener)| {
             let socket = Arc::new(listener);
-            let task = self.runtime.spawn(acceptor.clone().serve_tcp(Arc::clone(&socket), self.transport));
+            let task = self.runtime.spawn(acceptor.clone().serve_tcp(Arc::clone(&socket), self.port));
             BoundListener { address, port, socket, task: task.abort_handle() }
         }));
         bound.len()
@@ -266,18 +294,18 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    async fn serve_tcp(self: Arc<Self>, listener: Arc<TcpListener>, transport: Transport) {
+    async fn serve_tcp(self: Arc<Self>, listener: Arc<TcpListener>, port: Port) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = Peer::Tcp { peer, local: stream.local_addr().unwrap_or(peer) };
                     set_socket_options(&SockRef::from(&stream), self.engine.config.load().tcp_keepalive);
-                    if transport == Transport::Tls {
-                        tokio::spawn(self.clone().admit_after_handshake(stream, peer));
+                    if port.transport == Transport::Tls {
+                        tokio::spawn(self.clone().admit_after_handshake(stream, peer, port.service));
                         continue;
                     }
                     match stream.into_std() {
-                        Ok(stream) => self.admit(AcceptedSocket::Tcp(Stream::plain(stream)), peer),
+                        Ok(stream) => self.admit(AcceptedSocket::Tcp(Stream::plain(stream)), peer, port.service),
                         Err(error) => tracing::debug!("Accepting client connection: {error}"),
                     }
                 }
@@ -289,14 +317,14 @@ impl Acceptor {
     }
 
     /// A client counts for `maxclients` during its handshake. If there are too many clients, it gets no reply.
-    async fn admit_after_handshake(self: Arc<Self>, socket: TcpStream, peer: Peer) {
-        if !self.reserve_client(socket.as_raw_fd()) {
+    async fn admit_after_handshake(self: Arc<Self>, socket: TcpStream, peer: Peer, service: Service) {
+        if !reserve_client(&self.engine, Some(socket.as_raw_fd())) {
             return;
         }
         let stream = async { self.engine.tls.client_acceptor()?.accept(socket).await?.into_blocking() }.await;
         self.engine.clients.release();
         match stream {
-            Ok(stream) => self.admit(AcceptedSocket::Tcp(stream), peer),
+            Ok(stream) => self.admit(AcceptedSocket::Tcp(stream), peer, service),
             // Health checks connect and close. So warn only if the peer has sent invalid data.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!("Error accepting a client connection from {}: {error}", peer.address());
@@ -309,7 +337,9 @@ impl Acceptor {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => match stream.into_std() {
-                    Ok(stream) => self.admit(AcceptedSocket::Unix(stream), Peer::Unix { path: path.clone() }),
+                    Ok(stream) => {
+                        self.admit(AcceptedSocket::Unix(stream), Peer::Unix { path: path.clone() }, Service::Node)
+                    }
                     Err(error) => tracing::debug!("Accepting client connection: {error}"),
                 },
                 Err(error) => pause_after(error).await,
@@ -318,15 +348,22 @@ impl Acceptor {
     }
 
     /// Assigns the connection to a worker, or closes it with an error reply.
-    fn admit(&self, socket: AcceptedSocket, peer: Peer) {
+    fn admit(&self, socket: AcceptedSocket, peer: Peer, service: Service) {
         if let Err(reason) = self.check_client(socket.file_descriptor(), &peer) {
             return reject(socket, reason);
         }
+        let socket = match socket {
+            AcceptedSocket::Tcp(stream) if service == Service::Sentinel => {
+                return drop(tokio::spawn(sentinel::serve(self.engine.clone(), stream)));
+            }
+            other => other,
+        };
         let names = match &socket {
             AcceptedSocket::Tcp(stream) => stream.peer_names(self.engine.config.load().tls_auth_clients_user),
             AcceptedSocket::Unix(_) => Vec::new(),
         };
         let (user, handle) = (self.certificate_user(&names), self.new_client_handle(&socket, peer));
+        handle.set_flag(flag::STANDALONE, service == Service::Standalone);
         if let (None, Some(name)) = (&user, names.first()) {
             acl_check::record_unknown_certificate(&self.engine, &handle, name);
         }
@@ -365,23 +402,11 @@ impl Acceptor {
             self.engine.statistics.totals.rejected_connections.add(1);
             return Err(PROTECTED_MODE_ERROR);
         }
-        if !self.reserve_client(file_descriptor) {
+        if !reserve_client(&self.engine, Some(file_descriptor)) {
             return Err(if config.cluster_enabled { MAX_CLUSTER_CLIENTS_ERROR } else { MAX_CLIENTS_ERROR });
         }
         self.engine.statistics.totals.connections_received.add(1);
         Ok(())
-    }
-
-    /// Counts a new client. Returns false if there are too many clients or open files.
-    fn reserve_client(&self, file_descriptor: RawFd) -> bool {
-        let limit = match open_files::is_protected(file_descriptor) {
-            true => 0,
-            false => (self.engine.config.load().maxclients as usize).saturating_sub(self.engine.bus_link_count()),
-        };
-        // One client can always connect, so that an administrator can change the limit.
-        let is_reserved = self.engine.clients.reserve(limit.max(1));
-        self.engine.statistics.totals.rejected_connections.add(u64::from(!is_reserved));
-        is_reserved
     }
 
     /// Hands the link with the primary over to a worker. `first_bytes` is the part of the replication stream that was
@@ -416,6 +441,19 @@ impl Acceptor {
         self.engine.clients.add(connection.handle.clone());
         self.workers[connection.handle.worker].assign(connection);
     }
+}
+
+/// Counts a new client. Returns false if there are too many clients or open files. The client of another node has no
+/// file.
+pub(super) fn reserve_client(engine: &Engine, file_descriptor: Option<RawFd>) -> bool {
+    let limit = match file_descriptor.is_some_and(open_files::is_protected) {
+        true => 0,
+        false => (engine.config.load().maxclients as usize).saturating_sub(engine.bus_link_count()),
+    };
+    // One client can always connect, so that an administrator can change the limit.
+    let is_reserved = engine.clients.reserve(limit.max(1));
+    engine.statistics.totals.rejected_connections.add(u64::from(!is_reserved));
+    is_reserved
 }
 
 /// Sends the reason and closes the connection. Does not wait for the client.

@@ -9,8 +9,10 @@
 pub mod barrier;
 pub mod client;
 pub mod connection;
+mod forwarding;
 pub mod links;
 pub mod listener;
 pub mod replication;
+pub mod sentinel;
 pub mod socket;
 pub mod worker;

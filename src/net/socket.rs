@@ -1,4 +1,4 @@
-//! Client sockets: TCP with or without TLS, or Unix.
+//! Client sockets: TCP with or without TLS, Unix, or a channel of another node.
 
 use std::future::Future;
 use std::io::{self, Read, Write};
@@ -11,6 +11,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{UnixStream, tcp, unix};
 
+use super::forwarding::RemoteSocket;
 use crate::engine::clients::mailbox::SocketWriter;
 use crate::tls::{AsyncStream, BlockingStream, Stream};
 
@@ -19,6 +20,7 @@ use crate::tls::{AsyncStream, BlockingStream, Stream};
 pub enum ClientSocket {
     Tcp(Stream<tcp::OwnedReadHalf>, Arc<Stream<tcp::OwnedWriteHalf>>),
     Unix(unix::OwnedReadHalf, Arc<unix::OwnedWriteHalf>),
+    Remote(Arc<RemoteSocket>),
 }
 
 impl SocketWriter for Stream<tcp::OwnedWriteHalf> {
@@ -69,6 +71,9 @@ impl ClientSocket {
         match self {
             ClientSocket::Tcp(input, _) => Pin::new(input).poll_read(cx, buffer),
             ClientSocket::Unix(input, _) => Pin::new(input).poll_read(cx, buffer),
+            ClientSocket::Remote(remote) => {
+                remote.poll_read(cx, buffer.remaining(), |bytes| buffer.put_slice(bytes)).map(|_| Ok(()))
+            }
         }
     }
 
@@ -85,12 +90,17 @@ impl ClientSocket {
         matches!(self, ClientSocket::Tcp(input, _) if !input.has_tls())
     }
 
+    #[inline]
+    pub fn remote(&self) -> Option<&RemoteSocket> {
+        if let ClientSocket::Remote(remote) = self { Some(remote) } else { None }
+    }
+
     /// Returns the estimated memory of TLS.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         match self {
             ClientSocket::Tcp(_, output) => output.memory_bytes(),
-            ClientSocket::Unix(..) => 0,
+            ClientSocket::Unix(..) | ClientSocket::Remote(_) => 0,
         }
     }
 
@@ -101,6 +111,7 @@ impl ClientSocket {
             ClientSocket::Tcp(input, _) if input.has_buffered_input() => Poll::Ready(()),
             ClientSocket::Tcp(input, _) => input.socket.as_ref().poll_read_ready(cx).map(drop),
             ClientSocket::Unix(input, _) => input.as_ref().poll_read_ready(cx).map(drop),
+            ClientSocket::Remote(remote) => remote.poll_read(cx, 0, |_| ()).map(drop),
         }
     }
 
@@ -109,6 +120,10 @@ impl ClientSocket {
         match self {
             ClientSocket::Tcp(input, _) => pin!(input.read_buf(buffer)).poll(cx),
             ClientSocket::Unix(input, _) => pin!(input.read_buf(buffer)).poll(cx),
+            ClientSocket::Remote(remote) => {
+                let free_bytes = (buffer.capacity() - buffer.len()).max(1);
+                remote.poll_read(cx, free_bytes, |bytes| buffer.extend_from_slice(bytes)).map(Ok)
+            }
         }
     }
 
@@ -118,6 +133,7 @@ impl ClientSocket {
             let written = match self {
                 ClientSocket::Tcp(_, output) => output.try_write(bytes),
                 ClientSocket::Unix(_, output) => output.try_write(bytes),
+                ClientSocket::Remote(remote) => remote.try_write(bytes),
             };
             match written {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -131,6 +147,7 @@ impl ClientSocket {
         match self {
             ClientSocket::Tcp(_, output) => output.socket.as_ref().poll_write_ready(cx),
             ClientSocket::Unix(_, output) => (**output).as_ref().poll_write_ready(cx),
+            ClientSocket::Remote(remote) => remote.poll_write_ready(cx).map(Ok),
         }
     }
 
@@ -139,6 +156,7 @@ impl ClientSocket {
         match self {
             ClientSocket::Tcp(_, output) => output.clone(),
             ClientSocket::Unix(_, output) => output.clone(),
+            ClientSocket::Remote(remote) => remote.clone(),
         }
     }
 
@@ -147,40 +165,56 @@ impl ClientSocket {
         match self {
             ClientSocket::Tcp(input, _) => input.read_from(&*SockRef::from(input.socket.as_ref()), into),
             ClientSocket::Unix(input, _) => (&*SockRef::from(input.as_ref())).read(into),
+            ClientSocket::Remote(remote) => remote.read_now(into),
         }
     }
 
     /// Like [`ClientSocket::read_now`], for the output.
     pub fn write_now(&self, bytes: &[u8]) -> io::Result<usize> {
-        let send = |bytes: &[u8]| (&*self.output_ref()).write(bytes);
-        if let ClientSocket::Tcp(_, output) = self { output.write_with(send, bytes) } else { send(bytes) }
-    }
-
-    /// With TLS, tells the client that the connection ends.
-    pub fn announce_close(&self) {
-        if let ClientSocket::Tcp(_, output) = self {
-            // After an error, the client sees only that the socket closes.
-            let _ = output.close_with(|bytes| (&*self.output_ref()).write(bytes));
+        match self {
+            ClientSocket::Tcp(_, output) => {
+                output.write_with(|bytes| (&*SockRef::from(output.socket.as_ref())).write(bytes), bytes)
+            }
+            ClientSocket::Unix(_, output) => (&*SockRef::from((**output).as_ref())).write(bytes),
+            ClientSocket::Remote(remote) => remote.try_write(bytes),
         }
     }
 
-    pub fn input_fd(&self) -> BorrowedFd<'_> {
+    /// With TLS, or through another node, tells the client that the connection ends.
+    pub fn announce_close(&self) {
         match self {
-            ClientSocket::Tcp(input, _) => input.socket.as_ref().as_fd(),
-            ClientSocket::Unix(input, _) => input.as_ref().as_fd(),
+            ClientSocket::Tcp(_, output) => {
+                // After an error, the client sees only that the socket closes.
+                let _ = output.close_with(|bytes| (&*SockRef::from(output.socket.as_ref())).write(bytes));
+            }
+            ClientSocket::Unix(..) => {}
+            ClientSocket::Remote(remote) => remote.close(),
+        }
+    }
+
+    pub fn input_fd(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            ClientSocket::Tcp(input, _) => Some(input.socket.as_ref().as_fd()),
+            ClientSocket::Unix(input, _) => Some(input.as_ref().as_fd()),
+            ClientSocket::Remote(_) => None,
         }
     }
 
     /// Returns the socket of the output, for its options.
-    pub fn output_ref(&self) -> SockRef<'_> {
+    #[inline]
+    pub fn output_ref(&self) -> Option<SockRef<'_>> {
         match self {
-            ClientSocket::Tcp(_, output) => SockRef::from(output.socket.as_ref()),
-            ClientSocket::Unix(_, output) => SockRef::from((**output).as_ref()),
+            ClientSocket::Tcp(_, output) => Some(SockRef::from(output.socket.as_ref())),
+            ClientSocket::Unix(_, output) => Some(SockRef::from((**output).as_ref())),
+            ClientSocket::Remote(_) => None,
         }
     }
 
     /// Takes the TCP socket, so that another worker can use it. Leaves a closed socket in its place.
     pub fn take_tcp(&mut self) -> io::Result<BlockingStream> {
+        if self.remote().is_some() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let (input, output) = UnixStream::pair()?.0.into_split();
         let ClientSocket::Tcp(input, output) = std::mem::replace(self, ClientSocket::Unix(input, Arc::new(output)))
         else {

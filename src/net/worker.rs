@@ -14,8 +14,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::barrier::{Barrier, Class, EVENTS_PER_SOCKET_CHECK, Lane};
 use super::connection::{Connection, ConnectionTask};
+use super::forwarding::{Opening, OutgoingLinks, RemoteSocket};
 use super::links::migrate::MigrateClient;
-use super::socket::AcceptedSocket;
+use super::links::shared_values;
+use super::socket::{AcceptedSocket, ClientSocket};
 use crate::acl::user::SharedUser;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;
@@ -87,6 +89,7 @@ pub struct WorkerShared {
     /// True from the first deferred request until such a request runs. See `connection/deferred_requests.rs`.
     pub is_deferring: bool,
     pub barrier: Rc<Barrier>,
+    pub links: OutgoingLinks,
 }
 
 impl WorkerShared {
@@ -100,6 +103,7 @@ impl WorkerShared {
             spare_ends: Vec::with_capacity(64),
             is_deferring: false,
             barrier,
+            links: OutgoingLinks::default(),
         }
     }
 }
@@ -154,8 +158,9 @@ pub fn start(
             let worker_thread = Rc::new(WorkerThread {
                 busy_script_executor: RefCell::new(Executor::for_busy_script(
                     Worker::new(engine.clone(), index),
-                    lookup,
+                    lookup.clone(),
                 )),
+                lookup,
                 engine,
                 shared,
                 barrier,
@@ -174,6 +179,7 @@ pub fn start(
                 }
                 if index == 0 {
                     tokio::task::spawn_local(remove_idle_indexes(worker_thread.clone()));
+                    shared_values::start(&worker_thread.engine);
                 }
                 if worker_thread.engine.statistics.workers.len() > 1 {
                     tokio::task::spawn_local(help_with_expiry(worker_thread.clone()));
@@ -188,6 +194,7 @@ pub fn start(
 /// State of a worker thread.
 struct WorkerThread {
     engine: Arc<Engine>,
+    lookup: Arc<CommandLookup>,
     shared: Rc<RefCell<WorkerShared>>,
     barrier: Rc<Barrier>,
     new_connections: RefCell<UnboundedReceiver<NewConnection>>,
@@ -227,7 +234,9 @@ async fn open_barrier(worker_thread: Rc<WorkerThread>, class: Class) {
 
 async fn run_barrier_rounds(worker_thread: Rc<WorkerThread>, class: Class) {
     let WorkerThread { barrier, connections, .. } = &*worker_thread;
-    let watch = |connection: Rc<RefCell<Connection>>| barrier.watch(connection.borrow().input_socket());
+    let watch = |connection: Rc<RefCell<Connection>>| {
+        connection.borrow().input_socket().inspect(|socket| barrier.watch(*socket));
+    };
     barrier.run_rounds(class, || connections.borrow().iter().filter_map(Weak::upgrade).for_each(watch)).await;
 }
 
@@ -319,41 +328,52 @@ fn serve_during_script() {
     }
 }
 
+/// Starts the connection of a client of another node, on this worker. The client must count in `Clients` already.
+pub(super) fn spawn_remote(socket: Arc<RemoteSocket>, handle: Arc<ClientHandle>, opening: &Opening<'_>) {
+    let thread = WORKER_THREAD.with_borrow(Clone::clone).expect("a link runs on a worker");
+    thread.connection_count.fetch_add(1, Ordering::Relaxed);
+    let guard = thread.guard(&handle);
+    let mut connection =
+        Connection::new(ClientSocket::Remote(socket), handle, &thread.shared, &thread.engine.users, None);
+    connection.continue_session(opening, &thread.engine, &thread.lookup);
+    thread.spawn(connection, guard);
+}
+
 impl WorkerThread {
     /// Starts the task of a connection.
-    fn spawn_connection(&self, new_connection: NewConnection) {
-        let guard = ConnectionGuard {
-            engine: self.engine.clone(),
-            handle: new_connection.handle.clone(),
-            connection_count: self.connection_count.clone(),
-        };
-        match new_connection.socket.into_client_socket() {
-            Ok(stream) => {
-                let connection = match new_connection.kind {
-                    ConnectionKind::Client { user } => {
-                        Connection::new(stream, new_connection.handle, &self.shared, &self.engine.users, user)
-                    }
-                    ConnectionKind::Primary { first_bytes } => {
-                        Connection::for_primary(stream, new_connection.handle, &self.shared, first_bytes)
-                    }
-                };
-                self.barrier.watch(connection.input_socket());
-                let connection = Rc::new(RefCell::new(connection));
-                let mut connections = self.connections.borrow_mut();
-                if connections.len() == connections.capacity() {
-                    connections.retain(|connection| connection.strong_count() > 0);
-                }
-                connections.push(Rc::downgrade(&connection));
-                tokio::task::spawn_local(async move {
-                    let _guard = guard;
-                    ConnectionTask(connection).await;
-                });
+    fn spawn_connection(&self, NewConnection { socket, handle, kind }: NewConnection) {
+        let guard = self.guard(&handle);
+        match (socket.into_client_socket(), kind) {
+            (Ok(socket), ConnectionKind::Client { user }) => {
+                self.spawn(Connection::new(socket, handle, &self.shared, &self.engine.users, user), guard);
             }
-            Err(error) => {
+            (Ok(socket), ConnectionKind::Primary { first_bytes }) => {
+                self.spawn(Connection::for_primary(socket, handle, &self.shared, first_bytes), guard);
+            }
+            (Err(error), _) => {
                 tracing::warn!("Error registering a client's socket: {error}");
-                self.engine.detach_link(&guard.handle, LinkEnd::Unknown);
+                self.engine.detach_link(&handle, LinkEnd::Unknown);
             }
         }
+    }
+
+    fn guard(&self, handle: &Arc<ClientHandle>) -> ConnectionGuard {
+        let (engine, connection_count) = (self.engine.clone(), self.connection_count.clone());
+        ConnectionGuard { engine, handle: handle.clone(), connection_count }
+    }
+
+    fn spawn(&self, connection: Connection, guard: ConnectionGuard) {
+        connection.input_socket().inspect(|socket| self.barrier.watch(*socket));
+        let connection = Rc::new(RefCell::new(connection));
+        let mut connections = self.connections.borrow_mut();
+        if connections.len() == connections.capacity() {
+            connections.retain(|connection| connection.strong_count() > 0);
+        }
+        connections.push(Rc::downgrade(&connection));
+        tokio::task::spawn_local(async move {
+            let _guard = guard;
+            ConnectionTask(connection).await;
+        });
     }
 }
 

@@ -29,6 +29,7 @@ pub mod pacer;
 pub mod replication;
 pub mod restore;
 pub mod service;
+pub mod shared_file;
 #[cfg(test)]
 pub(crate) mod simulation;
 mod slot_history;

@@ -289,6 +289,18 @@ fn parse_inline(input: &[u8]) -> Parsed {
     }
 }
 
+/// Returns the words of each array in `bytes`. Returns `None` unless the bytes are whole arrays of bulk strings.
+pub fn parse_arrays(mut bytes: &[u8]) -> Option<Vec<Vec<&[u8]>>> {
+    let (limits, mut arrays) = (RequestLimits { bulk_bytes_max: i64::MAX, authenticated: true }, Vec::new());
+    while !bytes.is_empty() {
+        let mut words = Vec::new();
+        let Parsed::Complete { consumed } = parse(bytes, limits, &mut words) else { return None };
+        arrays.push(words);
+        bytes = &bytes[consumed..];
+    }
+    Some(arrays)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

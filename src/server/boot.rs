@@ -18,7 +18,7 @@ use super::oom_score::OomScore;
 use super::shutdown::{self, Signals};
 use super::starting_daemon::StartingDaemon;
 use super::title::Title;
-use super::{cron, logging, tls_reload};
+use super::{cron, logging, shared_start, tls_reload};
 use crate::acl::Users;
 use crate::base::hash::{self, KeyHasher};
 use crate::base::open_files::{self, Reserve};
@@ -33,7 +33,7 @@ use crate::engine::cluster::bus_port;
 use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::barrier;
 use crate::net::links::bus;
-use crate::net::listener::{self, Acceptor, PreparedListeners, TcpListeners, Transport};
+use crate::net::listener::{self, Acceptor, Port, PreparedListeners, Service, TcpListeners};
 use crate::net::replication::primary;
 use crate::net::worker;
 use crate::persistence::log_directory::LogDirectory;
@@ -124,14 +124,17 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
 }
 
 async fn run(
-    loaded: LoadedConfig,
+    mut loaded: LoadedConfig,
     lookup: CommandLookup,
     title: Title,
     starting: Option<StartingDaemon>,
 ) -> Result<i32, String> {
     // Handle signals before other processes can notice that the server has started.
     let mut signals = Signals::watch()?;
+    let shared = shared_start::load(&mut loaded.config).inspect_err(|reason| tracing::error!("{reason}"))?;
     let config = loaded.config.clone();
+    logging::set_level(config.loglevel);
+    logging::set_format(&config);
     let workers = worker_count(&config);
     let reserve = Reserve::for_workers(workers);
     reserve.protect();
@@ -150,6 +153,7 @@ async fn run(
     let lua = LuaEngine::with_lookup(config.lua_enable_deprecated_api, lookup.clone());
     // This cannot fail, because it is set only once.
     let _ = engine.scripting.interpreter.set(Box::new(lua));
+    shared_start::apply(&engine, &lookup, shared);
     if let Some((host, port)) = config.replicaof.clone() {
         let _exclusive_guard = engine.global_lock.lock_exclusive();
         engine.become_replica_of(PrimaryAddress { host, port });
@@ -169,12 +173,11 @@ async fn run(
     cron::start(&engine).map_err(|error| format!("Can't start the background threads: {error}"))?;
 
     let acceptor = Arc::new(Acceptor { engine: engine.clone(), workers: handles });
-    let listeners =
-        Arc::new(Transport::ALL.map(|transport| TcpListeners::new(tokio::runtime::Handle::current(), transport)));
-    let mut counts = [0; 2];
+    let listeners = Arc::new(Port::ALL.map(|port| TcpListeners::new(tokio::runtime::Handle::current(), port)));
+    let mut counts = [0; Port::ALL.len()];
     for (listeners, count) in listeners.iter().zip(&mut counts) {
         let prepared = listeners.prepare(&config).map_err(|reason| {
-            let (port, name) = (listeners.transport.port(&config), listeners.transport.name());
+            let (port, name) = (listeners.port.number(&config), listeners.port.transport.name());
             tracing::warn!("Warning: {reason}");
             tracing::warn!("Failed listening on port {port} ({name}), aborting.");
             format!("Failed listening on port {port} ({name}), aborting: {reason}")
@@ -192,7 +195,7 @@ async fn run(
         tracing::warn!("Failed opening Unix socket: bind: {error}");
         format!("Failed opening Unix socket {}: {error}", config.unixsocket)
     })?;
-    if counts == [0, 0] && unix.is_none() {
+    if counts.iter().all(|count| *count == 0) && unix.is_none() {
         tracing::warn!("Configured to not listen anywhere, exiting.");
         return Err("Configured to not listen anywhere, exiting.".into());
     }
@@ -237,10 +240,14 @@ async fn run(
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
     // The start has succeeded. So write the pid file now, even if it contains the id of another process.
     let pid_file = pid_file.or_else(|| PidFile::write(&config));
-    for (transport, _) in Transport::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
-        let port = transport.port(&config);
-        tracing::info!("Listening on port {port}, bind {}, with {workers} workers", config.bind.join(" "));
-        tracing::info!("Ready to accept connections {}", transport.name().to_lowercase());
+    for (port, _) in Port::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
+        let number = port.number(&config);
+        if port.service == Service::Node {
+            tracing::info!("Listening on port {number}, bind {}, with {workers} workers", config.bind.join(" "));
+            tracing::info!("Ready to accept connections {}", port.transport.name().to_lowercase());
+        } else {
+            tracing::info!("Listening on {} {number}", port.directive);
+        }
     }
     if socket_file.is_some() {
         tracing::info!("Listening on the socket {}", config.unixsocket);
@@ -318,9 +325,9 @@ fn prepare_listeners<'a>(
 ) -> Result<Vec<(&'a TcpListeners, PreparedListeners)>, (String, String)> {
     let mut prepared_listeners = Vec::new();
     for listeners in all_listeners {
-        let transport = listeners.transport;
-        let (directive, reason) = if transport.port(old) != transport.port(new) {
-            (transport.port_directive(), "Unable to listen on this port. Check server logs.")
+        let port = listeners.port;
+        let (directive, reason) = if port.number(old) != port.number(new) {
+            (port.directive, "Unable to listen on this port. Check server logs.")
         } else if old.bind != new.bind {
             ("bind", "Failed to bind to specified addresses.")
         } else {
@@ -337,7 +344,7 @@ fn prepare_listeners<'a>(
 
 /// Installs the function that applies changes of the configuration to the process, for example after CONFIG SET. The
 /// steps that can fail come first.
-fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, acceptor: Arc<Acceptor>, title: Title) {
+fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners]>, acceptor: Arc<Acceptor>, title: Title) {
     if let Err(error) = title.apply(&engine.config.load()) {
         tracing::warn!("Can't set the process title: {error}");
     }

@@ -7,6 +7,7 @@ pub mod daemon;
 mod idle;
 pub mod logging;
 mod oom_score;
+mod shared_start;
 mod shutdown;
 mod starting_daemon;
 mod title;

@@ -16,11 +16,13 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use crate::base::clock;
 use crate::engine::Engine;
+use crate::engine::clients::ClientKind;
 use crate::engine::shutdown::{ShutdownKind, ShutdownRequest};
 use crate::net::links::bus;
 use crate::persistence::{PersistenceService, snapshot};
 
 const POLL: Duration = Duration::from_millis(10);
+const LEAVE_MS: u64 = 1000;
 
 /// Waits for requests to end the process. Returns when a shutdown has succeeded.
 pub async fn wait_and_shut_down(
@@ -66,6 +68,7 @@ async fn shut_down(
     }
     if has_replicas && !shutdown.has_request(|request| request.is_urgent) && !engine.scripting.busy.is_busy() {
         bus::hand_over(engine).await;
+        wait_for_forwarders(engine).await;
     }
     if refuse_if_unsafe(engine, request) {
         return Ok(false);
@@ -106,9 +109,18 @@ async fn wait_for_writes_and_replicas(engine: &Arc<Engine>) -> bool {
     has_replicas
 }
 
+/// Lets the clients of other nodes leave with their paused requests, which then run on the new primary.
+async fn wait_for_forwarders(engine: &Engine) {
+    let deadline_ms = clock::steady_ms() + LEAVE_MS;
+    let has_forwarder = || engine.clients.all().iter().any(|client| client.kind() == ClientKind::Forwarder);
+    while !engine.cluster.has_all_slots() && has_forwarder() && clock::steady_ms() < deadline_ms {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
 /// Returns true if the option SAFE forbids the shutdown. Writes then continue.
 fn refuse_if_unsafe(engine: &Engine, request: &ShutdownRequest) -> bool {
-    let is_unsafe = request.is_safe && engine.cluster.read(|state| state.myself().is_voter()) == Some(true);
+    let is_unsafe = request.is_safe && engine.cluster.read(|state| state.myself().has_slots()) == Some(true);
     if is_unsafe {
         tracing::warn!("The shutdown is refused, because it must be safe, and this primary still has slots.");
         engine.pause.set_shutdown(false);

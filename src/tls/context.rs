@@ -96,7 +96,7 @@ impl TlsContext {
     /// Reads the files of the configuration. Returns `None` if no connection uses TLS.
     pub fn load(config: &Config) -> Result<Option<TlsContext>, String> {
         let connects = config.tls_replication || config.tls_cluster;
-        if config.tls_port == 0 && !connects {
+        if [config.tls_port, config.standalone_tls_port] == [0, 0] && !connects {
             return Ok(None);
         }
         let own = identity(config, "tls", [&config.tls_cert_file, &config.tls_key_file], &config.tls_key_file_pass)?;

@@ -69,7 +69,8 @@ impl HttpPeer {
                 (Transport::Tls, self.acceptor.certificate_user(names), tls.connector(true))
             }
         };
-        let port = transport.port(&self.engine().config.load());
+        let config = self.engine().config.load();
+        let port = if transport == Transport::Tls { config.tls_port } else { config.port };
         if port == 0 {
             let reason = match transport {
                 Transport::Tcp => "HTTP is off, because port is 0. If the server has a tls-port, use https://.",

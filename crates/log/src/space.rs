@@ -181,7 +181,7 @@ impl SpaceAccount {
     }
 
     /// Returns true if little space was left for writes at the last update. Takes no lock.
-    pub(crate) fn is_scarce(&self) -> bool {
+    pub fn is_scarce(&self) -> bool {
         self.is_scarce.load(Ordering::Relaxed)
     }
 

@@ -36,6 +36,7 @@ impl ClusterState {
     }
 
     fn check_import(&self, source: NodeKey, slots: &SlotSet) -> AdminResult {
+        self.check_may_have_data()?;
         if self.myself().is_replica() {
             return Err("Target node is not a primary".into());
         }

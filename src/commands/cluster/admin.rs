@@ -130,6 +130,10 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::new("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
     leave_indexes(cx)?;
+    cx.engine().cluster.shared.update(|shared| {
+        shared.values.clear();
+        (shared.run, shared.change_count) = (shared.run.wrapping_add(1), shared.change_count + 1);
+    });
     administer(cx, |state| {
         state.reset(is_hard);
         Ok(())
@@ -208,6 +212,7 @@ fn change_slots(cx: &mut Cx<'_>, ranges: &[(i64, i64)], removes: bool) -> Comman
         if removes {
             state.remove_slots(&slots)
         } else {
+            state.check_may_have_data()?;
             state.add_slots(&slots)
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Handlers of CLUSTER, ASKING, READONLY and READWRITE. The cluster state is in `engine/cluster.rs`.
 
 mod admin;
+mod links;
 mod moves;
 mod nodes;
 mod scan;
@@ -11,6 +12,7 @@ mod slots;
 mod tests;
 
 pub use admin::*;
+pub use links::*;
 pub use moves::*;
 pub use nodes::*;
 pub use scan::*;
@@ -29,12 +31,13 @@ const DISABLED: ReplyError = ReplyError::new("ERR This instance has cluster supp
 
 /// Reads the cluster state. Returns an error if cluster mode is off.
 fn read<R>(cx: &Cx<'_>, read: impl FnOnce(&mut ClusterState) -> R) -> Result<R, ReplyError> {
+    require_cluster(cx)?;
     cx.engine().cluster.read(read).ok_or(DISABLED)
 }
 
 /// Returns an error if cluster mode is off.
 fn require_cluster(cx: &Cx<'_>) -> CommandResult {
-    if cx.engine().cluster.is_enabled() { Ok(()) } else { Err(DISABLED) }
+    if cx.engine().cluster.is_enabled() && !cx.session.is_standalone() { Ok(()) } else { Err(DISABLED) }
 }
 
 fn error(text: impl AsRef<str>) -> ReplyError {

@@ -124,12 +124,20 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         field("cluster_slots_pfail", &suspected);
         field("cluster_slots_fail", &failed);
         for (prefix, voters_only) in [("cluster_nodes", false), ("cluster_voting_nodes", true)] {
-            let nodes = || state.nodes().map(|(_, node)| node).filter(|node| !voters_only || node.is_voter());
+            let nodes = || state.nodes().map(|(_, node)| node).filter(|node| !voters_only || state.is_voter(node));
             field(&format!("{prefix}_pfail"), &nodes().filter(|node| node.is_suspected() && !node.is_failed()).count());
             field(&format!("{prefix}_fail"), &nodes().filter(|node| node.is_failed()).count());
         }
         field("cluster_known_nodes", &state.nodes().count());
-        field("cluster_size", &state.voter_count());
+        field("cluster_size", &state.shard_count());
+        let voters = state.voter_set();
+        if voters.has_list() {
+            field("cluster_voters", &voters.current);
+            voters.next.iter().for_each(|next| field("cluster_next_voters", next));
+        }
+        if state.myself().profile.is_witness {
+            field("cluster_my_witness", &1);
+        }
         field("cluster_current_epoch", &state.current_epoch());
         field("cluster_my_epoch", &state.my_epoch());
         field("cluster_my_current_replicas", &state.myself().announcement.current_replicas.len());

@@ -64,6 +64,7 @@ fn own_fingerprint(cx: &Cx<'_>) -> u64 {
 
 /// CLUSTERSCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]
 pub fn clusterscan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    super::require_cluster(cx)?;
     let topology = cx.engine().cluster.topology().ok_or(DISABLED)?;
     let cursor =
         (args[1] != b"0").then(|| Cursor::parse(args[1]).ok_or(ReplyError::new("ERR Invalid cursor"))).transpose()?;

@@ -41,7 +41,7 @@ impl ClientType {
             ClientKind::Subscriber => Some(ClientType::PubSub),
             ClientKind::Replica => Some(ClientType::Replica),
             ClientKind::Primary => Some(ClientType::Primary),
-            ClientKind::MoveSource => None,
+            ClientKind::MoveSource | ClientKind::Forwarder => None,
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::eval::register_script;
 use crate::base::sha1;
+use crate::cluster::shared::{Kind, Name};
 use crate::commands::server::command::write_help;
+use crate::commands::shared::reply_when_shared;
 use crate::engine::script::{CodeKind, Retention};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::{compile_script, script_engine};
@@ -13,8 +15,14 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let known = cx.engine().scripting.cache.get(sha1::hex(args[2]).as_bytes());
     let script = known.map_or_else(|| compile_script(cx, args[2]), Ok)?;
     let script = register_script(cx, script, Retention::UntilFlush);
-    cx.reply.bulk_text(&script.sha);
-    Ok(())
+    // Many clients load their scripts again and again.
+    let is_new = |name: &Name| {
+        let shared = cx.engine().cluster.shared.read();
+        shared.values.has_pending() || shared.values.agreed(name).is_none()
+    };
+    let name =
+        Some(Name::new(Kind::Script, script.sha.as_bytes())).filter(|name| cx.session.is_standalone() && is_new(name));
+    reply_when_shared(cx, name, |reply| reply.bulk_text(&script.sha))
 }
 
 /// SCRIPT EXISTS sha1 [sha1 ...]
@@ -41,8 +49,7 @@ pub fn flush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     cx.engine().scripting.cache.flush();
     script_engine(cx)?.after_removal(CodeKind::Script);
-    cx.reply.ok();
-    Ok(())
+    reply_when_shared(cx, [Name::new(Kind::ScriptFlush, "")], |reply| reply.ok())
 }
 
 /// Returns true if `word` is SYNC or ASYNC. The two modes do the same in Cairn, because a flush takes no time.

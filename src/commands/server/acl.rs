@@ -8,6 +8,8 @@ use crate::acl::rule::has_spaces;
 use crate::acl::user::{DEFAULT_NAME, SharedUser};
 use crate::acl::{Selector, User};
 use crate::base::random;
+use crate::cluster::shared::{Kind, Name};
+use crate::commands::shared::reply_when_shared;
 use crate::engine::clients::session::CloseMode;
 use crate::engine::clients::{ClientHandle, ClientKind, flag};
 use crate::execution::acl_check::{self, rule_context};
@@ -63,8 +65,7 @@ pub fn setuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if before.is_some() {
         close_receivers(cx, engine.users.get(name).as_slice());
     }
-    cx.reply.ok();
-    Ok(())
+    reply_when_shared(cx, [Name::new(Kind::User, name)], |reply| reply.ok())
 }
 
 /// Closes each connection of these users that has a forbidden subscription, MONITOR or tracking. `users` is sorted by
@@ -107,8 +108,7 @@ pub fn deluser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             close_clients(cx, |client| client.names.lock().user == *name);
         }
     }
-    cx.reply.integer(removed);
-    Ok(())
+    reply_when_shared(cx, args[2..].iter().map(|name| Name::new(Kind::User, name)), |reply| reply.integer(removed))
 }
 
 /// Closes the connections for which `should_close` returns true. The caller's own connection first receives its reply.
@@ -229,14 +229,16 @@ fn check_acl_file(cx: &Cx<'_>) -> CommandResult {
 /// ACL LOAD. Closes the connections whose user is gone, or may no longer receive their messages.
 pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     check_acl_file(cx)?;
+    let before = cx.engine().users.all();
     acl_check::load_file(&cx.engine().users, cx.config())
         .map_err(|reason| ReplyError::Bytes(format!("ERR {reason}").into_bytes()))?;
     acl_check::password_warning(&cx.engine().users, cx.config()).inspect(|warning| tracing::warn!("{warning}"));
     let users = cx.engine().users.all();
     close_clients(cx, |client| users.binary_search_by(|user| user.name[..].cmp(&client.names.lock().user)).is_err());
     close_receivers(cx, &users);
-    cx.reply.ok();
-    Ok(())
+    cx.engine().note_written_lines(&[Kind::User]);
+    let names = before.iter().chain(&users).map(|user| Name::new(Kind::User, &user.name));
+    reply_when_shared(cx, names, |reply| reply.ok())
 }
 
 /// ACL SAVE
@@ -248,6 +250,7 @@ pub fn save(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
         )
     })?;
+    cx.engine().note_written_lines(&[Kind::User]);
     cx.reply.ok();
     Ok(())
 }

@@ -2,6 +2,8 @@
 
 use super::command::write_help;
 use crate::base::key_slot::SlotId;
+use crate::cluster::shared::Kind;
+use crate::commands::shared::{names_of_directive, reply_when_shared};
 use crate::config::{self, ConfigSetContext, ConfigSetError, CurrentUsers, RewriteOptions};
 use crate::engine::memory::eviction;
 use crate::execution::acl_check::{describe_user_line, implied_default_user};
@@ -85,8 +87,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     for kind in LogKind::ALL {
         engine.statistics.command_log(kind).truncate(kind.limits(&engine.config.load()).entries);
     }
-    cx.reply.ok();
-    Ok(())
+    reply_when_shared(cx, pairs.iter().flat_map(|(name, _)| names_of_directive(name)), |reply| reply.ok())
 }
 
 /// CONFIG REWRITE
@@ -108,6 +109,11 @@ pub fn rewrite_file(cx: &mut Cx<'_>, everything: bool) -> CommandResult {
         tracing::warn!("CONFIG REWRITE failed: {error}");
         ReplyError::Text(format!("ERR {error}").into())
     })?;
+    cx.engine().note_written_lines(if config.aclfile.is_empty() {
+        &[Kind::Setting, Kind::User]
+    } else {
+        &[Kind::Setting]
+    });
     tracing::info!("CONFIG REWRITE executed with success.");
     cx.reply.ok();
     Ok(())

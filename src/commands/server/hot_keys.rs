@@ -55,7 +55,7 @@ fn parse_options(cx: &Cx<'_>, options: &[&[u8]]) -> Result<HotKeyOptions, ReplyE
                 options.sample_ratio =
                     parse_up_to(value, i32::MAX as usize, "ERR SAMPLE ratio must be positive")? as u64;
             }
-            b"SLOTS" if !cx.engine().cluster.is_enabled() => {
+            b"SLOTS" if !cx.is_cluster_mode() => {
                 return Err(ReplyError::new("ERR SLOTS parameter cannot be used in non-cluster mode"));
             }
             b"SLOTS" if options.slots.is_some() => {

@@ -185,7 +185,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("redis_git_sha1", "00000000");
     text.field("redis_git_dirty", 0);
     text.field("redis_build_id", "0000000000000000");
-    text.aliased_field(["redis_mode", "server_mode"], if config.cluster_enabled { "cluster" } else { "standalone" });
+    text.aliased_field(["redis_mode", "server_mode"], if cx.is_cluster_mode() { "cluster" } else { "standalone" });
     text.field("os", process::system_name());
     text.field("arch_bits", usize::BITS);
     text.field("monotonic_clock", "TSC or clock_gettime");
@@ -765,8 +765,8 @@ fn latency_stats(cx: &mut Cx<'_>, text: &mut InfoText) {
 
 fn cluster(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Cluster");
-    text.field("cluster_enabled", u8::from(cx.config().cluster_enabled));
-    let Some(topology) = cx.engine().cluster.topology() else { return };
+    text.field("cluster_enabled", u8::from(cx.is_cluster_mode()));
+    let Some(topology) = cx.engine().cluster.topology().filter(|_| cx.is_cluster_mode()) else { return };
     for node in topology.nodes_with_two_addresses() {
         let (ip, ports) = (item(&node.peer_address.ip), node.peer_address.ports);
         let [port, migrate_port] = [cx.session.handle.has_tls(), cx.config().tls_cluster].map(|tls| ports.port(tls));

@@ -7,6 +7,9 @@ use crate::execution::keys::{NOT_KEY, key_at};
 use crate::execution::spec::*;
 use category::{CONNECTION, DANGEROUS, KEYSPACE};
 
+/// The flags of a subcommand that only other nodes send.
+const LINK: Flags = ADMIN | NOSCRIPT | NO_MULTI | LOADING | SKIP_SLOWLOG;
+
 const fn connection_row(name: &'static str, flags: Flags, handler: Handler) -> CommandSpec {
     CommandSpec::new(CommandGroup::Cluster, name, 1, flags, CONNECTION, handler)
 }
@@ -97,6 +100,11 @@ pub static ROWS: &[CommandSpec] = &[
             admin_row("forget", 3, cluster::forget)
                 .doc("3.0.0", "Removes a node from the list of known nodes.", "O(1)")
                 .args(NODE_ID),
+            row("forward", 3, LINK | ALLOW_BUSY, cluster::forward).doc(
+                "8.8.0",
+                "Used between nodes that forward requests.",
+                "O(1)",
+            ),
             row("getkeysinslot", 4, SCANS_SLOTS, cluster::getkeysinslot)
                 .databases(Databases::Selected)
                 .doc("3.0.0", "Lists keys in a slot.", "O(N), N: keys asked for")
@@ -175,6 +183,11 @@ pub static ROWS: &[CommandSpec] = &[
             row("shards", 2, LOADING | SHOWS_OWNERS, cluster::shards)
                 .doc("7.0.0", "Lists the shards with their slots and nodes.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
+            row("share", -5, LINK, cluster::share).doc(
+                "8.8.0",
+                "Used between nodes that share settings, users and scripts.",
+                "O(N) for N shared values",
+            ),
             row("slaves", 3, ADMIN | LOADING | SHOWS_OWNERS, cluster::replicas)
                 .doc("3.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .deprecated("5.0.0", "`CLUSTER REPLICAS`")

@@ -17,6 +17,8 @@ pub enum ClientKind {
     Primary,
     /// The source of an atomic move to this node.
     MoveSource,
+    /// Another node, which forwards the requests of its clients.
+    Forwarder,
 }
 
 impl ClientKind {
@@ -25,7 +27,7 @@ impl ClientKind {
     pub fn is_link(self) -> bool {
         match self {
             ClientKind::Normal | ClientKind::Subscriber | ClientKind::Monitor => false,
-            ClientKind::Replica | ClientKind::Primary | ClientKind::MoveSource => true,
+            ClientKind::Replica | ClientKind::Primary | ClientKind::MoveSource | ClientKind::Forwarder => true,
         }
     }
 
@@ -49,6 +51,8 @@ impl ClientKind {
             ClientKind::Replica => replica_progress::output_limit(limits.replica, config),
             // These links get no replies, only short acknowledgements.
             ClientKind::Primary | ClientKind::MoveSource => OutputBufferLimit::default(),
+            // Each of its clients has its own limit.
+            ClientKind::Forwarder => OutputBufferLimit::default(),
         }
     }
 }

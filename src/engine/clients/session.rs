@@ -17,6 +17,7 @@ use super::{ClientHandle, ClientKind, WatchSummary, flag};
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
+use crate::engine::cluster::shared::SharedWait;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::messages::pubsub::Subscriptions;
@@ -83,6 +84,10 @@ pub enum BlockedOn {
     SlotChange(SlotChangeWait),
     /// A long read: the pool must write the reply.
     Pool(Arc<PoolCall>),
+    /// CLUSTER FORWARD: the connection answers, and then carries the requests of the clients of another node.
+    Forwarding,
+    /// The shared values must be stored, on this node or on a majority.
+    Shared(Box<SharedWait>),
 }
 
 /// A step of `replication::ack_socket` on a primary.
@@ -165,6 +170,8 @@ pub struct Session {
     pub script_keys: Vec<Vec<u8>>,
     watched_keys: Vec<WatchedKey>,
     watch_flag: WatchFlag,
+    /// True if the client has watched keys on another node. These count as changed.
+    pub has_lost_watch: bool,
     /// CLIENT NO-TOUCH: reads do not change access times.
     pub no_touch: bool,
     /// SCRIPT DEBUG YES: the client expects that the writes of its scripts are discarded.
@@ -264,6 +271,12 @@ impl Session {
         self.in_pubsub_mode
     }
 
+    /// Returns true for a client of `standalone-port`.
+    #[inline]
+    pub fn is_standalone(&self) -> bool {
+        self.handle.has_flag(flag::STANDALONE)
+    }
+
     /// Creates a session of the server itself, without any restrictions.
     pub fn trusted(handle: Arc<ClientHandle>) -> Session {
         Session {
@@ -282,6 +295,7 @@ impl Session {
             script_keys: Vec::new(),
             watched_keys: Vec::new(),
             watch_flag: WatchFlag::default(),
+            has_lost_watch: false,
             no_touch: false,
             is_debugging_scripts: false,
             is_asking: false,
@@ -458,11 +472,23 @@ impl Session {
         self.refresh_user(users);
     }
 
+    /// Returns the user, if the client has logged in or needs no login.
+    pub fn logged_in_user(&self) -> Option<&SharedUser> {
+        self.user.as_ref().filter(|_| self.authenticated)
+    }
+
+    /// Gives another node of the cluster all rights.
+    pub fn log_in_as_node(&mut self) {
+        (self.user, self.authenticated, self.restricted) = (None, true, false);
+        self.handle.set_flag(flag::NODE, true);
+    }
+
     /// Resets the client to the default user, as for a new connection.
     pub fn log_out(&mut self, users: &Users) {
         self.users_generation = users.generation();
         let user = users.default_user();
         self.authenticated = user.allows_anonymous();
+        self.handle.set_flag(flag::NODE, false);
         self.become_user(user);
     }
 
@@ -559,6 +585,7 @@ impl Session {
         engine: &Engine,
         mut with_slot_if_locked: impl FnMut(SlotId, &mut dyn FnMut(&mut SlotData)) -> bool,
     ) {
+        self.has_lost_watch = false;
         if self.watched_keys.is_empty() {
             return;
         }
@@ -586,6 +613,6 @@ impl Session {
 
     /// Returns true if a watched key has changed since WATCH.
     pub fn watched_key_changed(&self) -> bool {
-        self.watch_flag.load(Ordering::Relaxed)
+        self.watch_flag.load(Ordering::Relaxed) || self.has_lost_watch
     }
 }

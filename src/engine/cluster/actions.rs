@@ -123,8 +123,7 @@ impl ActionRunner {
                 Action::ReplaceConfigFile => _ = self.save(engine, driver, ConfigWrite::Replace),
                 // Do not send a vote that is not on the disk. After a crash, this node could vote again in the same
                 // epoch.
-                Action::Send { message, .. } if !is_saved && matches!(message.body, Body::Vote | Body::VoteRequest) => {
-                }
+                Action::Send { message, .. } if !is_saved && message.body == Body::Vote => {}
                 Action::Send { links, mut message } => {
                     // Like a vote, a confirmation or an answer about a move must survive a crash.
                     if self.is_file_outdated
@@ -132,6 +131,7 @@ impl ActionRunner {
                     {
                         extensions.confirmation = None;
                         extensions.move_answers.clear();
+                        extensions.voting.iter_mut().for_each(|voting| voting.is_stored = false);
                     }
                     link(LinkTask::Send { links, message });
                 }

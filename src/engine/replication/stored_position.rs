@@ -58,6 +58,7 @@ impl Engine {
             self.feeds.replication_stream.store_ids(ids.encode());
         }
         if ids.current() != before.current() {
+            self.replication.id_changes.fetch_add(1, std::sync::atomic::Ordering::Release);
             // The position from the start says nothing about the new id.
             self.trust_own_data();
         }

@@ -157,7 +157,7 @@ fn classify(lookup: &CommandLookup, engine: &Engine, args: &[&[u8]], slots: &mut
     }
     if command.has(BLOCKING | MIGRATES | RUNS_SCRIPT | SCANS_SLOTS | TOUCHES_ARBITRARY_KEYS)
         || command.needs_all_slots(args)
-        || command.has(FOLLOWS_LINKS) && !engine.cluster.is_enabled()
+        || command.has(FOLLOWS_LINKS) && !engine.cluster.keeps_slots_apart()
     {
         return RequestKind::Other;
     }

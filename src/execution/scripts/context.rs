@@ -232,6 +232,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             {
                 own_slot()
             }
+            Err(_) if self.limits.has_written && session.is_standalone() => None,
             // The handover has begun during the script, and waits for its end.
             Err(Unserved::Refused(Refusal::HandingOver)) => own_slot(),
             Err(unserved) => {

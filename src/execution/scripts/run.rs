@@ -48,7 +48,7 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
     if flags & EVAL_COMPAT_MODE != 0 {
         return Ok(());
     }
-    if flags & NO_CLUSTER != 0 && config.cluster_enabled {
+    if flags & NO_CLUSTER != 0 && cx.is_cluster_mode() {
         return Err(ReplyError::new("ERR Can not run script on cluster, 'no-cluster' flag is set."));
     }
     if flags & NO_WRITES != 0 {

@@ -44,6 +44,11 @@ impl Connection {
                 self.run_ack_socket_step(&shared.executor.worker.engine);
                 return false;
             }
+            Some(BlockedOn::Forwarding) => {
+                self.begin_link();
+                cx.waker().wake_by_ref();
+                return true;
+            }
             Some(BlockedOn::Pool(call)) => {
                 let call = call.clone();
                 return self.waits_for_pool(cx, shared, &call);
@@ -67,7 +72,15 @@ impl Connection {
             }
             BlockedOn::Migrate { .. } => return true,
             // Handled above.
-            BlockedOn::Psync(_) | BlockedOn::AckSocket(_) | BlockedOn::Pool(_) => return false,
+            BlockedOn::Psync(_) | BlockedOn::AckSocket(_) | BlockedOn::Pool(_) | BlockedOn::Forwarding => return false,
+            BlockedOn::Shared(ref wait) => match wait.poll(&worker.engine, now_ms) {
+                Poll::Pending => {
+                    wake_at(&mut self.wait_timer, cx, Some(now_ms + 1), now_ms);
+                    return true;
+                }
+                Poll::Ready(Ok(bytes)) => reply.raw(bytes),
+                Poll::Ready(Err(error)) => reply.error(&error),
+            },
             BlockedOn::Replicas { replica_count, offset, deadline_ms } => {
                 let replicas = &worker.engine.replication.replicas;
                 replicas.wake_on_next_ack(&self.handle);
@@ -136,8 +149,11 @@ impl Connection {
                     wake_at(&mut self.wait_timer, cx, blocked_client.poll_retry(now_ms), now_ms);
                     return true;
                 };
-                is_role_changed |= reason == UnblockReason::RoleChanged;
+                let has_new_primary = matches!(reason, UnblockReason::RoleChanged | UnblockReason::Redirected);
+                let standalone = self.standalone.as_mut().filter(|_| has_new_primary);
+                is_role_changed |= reason == UnblockReason::RoleChanged && standalone.is_none();
                 match reason {
+                    _ if let Some(standalone) = standalone => standalone.repeat_elsewhere(&blocked_client.call),
                     _ if blocked_client.call.no_reply => {}
                     UnblockReason::TimedOut => reply.null_array(),
                     UnblockReason::UnblockCommand => {

@@ -23,10 +23,14 @@ const READ_BYTES: usize = 16 * 1024;
 impl Connection {
     /// Reads from the socket once, runs the complete requests and sends as many replies as the socket accepts.
     pub fn serve_during_script(&mut self, executor: &mut Executor) {
+        if self.session.handle.has_flag(flag::FORWARDED) || self.serve_link_during_script(executor) {
+            return;
+        }
         // If another thread is writing to the socket, try again at the next interruption of the script.
         if self.try_unshare_socket() {
             self.write_deferred();
             self.read_and_reply(executor);
+            self.report_progress();
             self.share_socket();
         }
     }

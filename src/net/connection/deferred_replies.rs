@@ -71,7 +71,7 @@ impl Connection {
         if !worker.config().io_uring || !attachments.is_empty() || self.socket.has_tls() {
             return None;
         }
-        BatchedReplies::add(self.socket.output_ref().as_raw_fd(), bytes).map(DeferredReplies::Batched)
+        BatchedReplies::add(self.socket.output_ref()?.as_raw_fd(), bytes).map(DeferredReplies::Batched)
     }
 
     #[inline]

@@ -16,7 +16,7 @@ impl Connection {
             ClientKind::Normal | ClientKind::Subscriber | ClientKind::Monitor => self.start_draining(),
             // A primary that has ended may have sent more commands, so its link is read to the end.
             ClientKind::Primary => self.handle.set_flag(flag::ACK_FAILED, true),
-            ClientKind::Replica | ClientKind::MoveSource => self.handle.kill(),
+            ClientKind::Replica | ClientKind::MoveSource | ClientKind::Forwarder => self.handle.kill(),
         }
         self.unsent = OutputBuffer::default();
     }
@@ -33,6 +33,7 @@ impl Connection {
     fn start_draining(&mut self) {
         self.handle.advance_state(ClientState::Draining);
         // This fails after a reset, which has the same result.
-        let _ = self.socket.output_ref().shutdown(Shutdown::Both);
+        let _ = self.socket.output_ref().map(|socket| socket.shutdown(Shutdown::Both));
+        self.socket.remote().inspect(|remote| remote.reset());
     }
 }

@@ -91,6 +91,9 @@ impl Connection {
     #[inline]
     pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
         let engine = &worker.engine;
+        if has_changed && let Some(standalone) = &mut self.standalone {
+            standalone.note_write(engine);
+        }
         if has_changed
             && (worker.config().appendfsync == AppendFsync::Always || self.session.awaits_disk)
             && let Some(sink) = worker.effect_sink()

@@ -45,6 +45,6 @@ impl Connection {
 
     #[cold]
     fn set_low_water_mark(&self, bytes: usize) -> io::Result<()> {
-        tcp::set_low_water_mark(self.socket.output_ref().as_raw_fd(), bytes as i32)
+        self.socket.output_ref().map_or(Ok(()), |socket| tcp::set_low_water_mark(socket.as_raw_fd(), bytes as i32))
     }
 }

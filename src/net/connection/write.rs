@@ -90,7 +90,7 @@ impl Connection {
         let parts = pairs.flat_map(|(before, string)| [before, &string[..]]).chain([rest]);
         let slices: Vec<_> = parts.take(2 * STRINGS_PER_WRITE_MAX + 1).map(IoSlice::new).collect();
         // sendmsg is faster than writev, which passes through the checks for files.
-        self.socket.output_ref().send_vectored(&slices).unwrap_or(0)
+        self.socket.output_ref().and_then(|socket| socket.send_vectored(&slices).ok()).unwrap_or(0)
     }
 
     #[inline]
@@ -294,7 +294,9 @@ impl Connection {
         let has_subscriptions = self.session.subscriptions().is_some() || self.session.tracking.is_some();
         let is_free =
             || self.can_write() && self.session.blocked_on.is_none() && self.session.close_mode == CloseMode::KeepOpen;
-        if has_subscriptions && is_free() && self.handle.state() == ClientState::Open {
+        // Another node must learn of the progress after each output.
+        if has_subscriptions && self.socket.remote().is_none() && is_free() && self.handle.state() == ClientState::Open
+        {
             self.handle.share_socket(self.socket.writer());
             self.is_socket_shared = true;
         }

@@ -5,3 +5,4 @@ pub mod migrate;
 mod moves;
 pub(super) mod peer;
 mod shard_links;
+pub(super) mod shared_values;

@@ -1,5 +1,7 @@
 //! Connects to the client port of another node, and logs in as the replication user.
 //!
+//! If the cluster has shared values, a node logs in with its own key. So it needs no password that may have changed.
+//!
 //! Without `masteruser` and `masterauth`, a node logs in to the other nodes of its cluster with its own `requirepass`.
 //! The operator has not chosen this password for other servers. So a server gets it only if it asks for a password, and if
 //! a node with its address then answers on the bus.
@@ -7,11 +9,12 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
-use crate::net::client::{ClientError, Connection, Fault, block_on, within};
+use crate::engine::cluster::shared::NODE_USER;
+use crate::net::client::{ClientError, Connection, Fault, block_on};
 use crate::replication::primary::timeout_ms;
 use crate::resp::{Reply, ReplyLimits};
 
@@ -33,25 +36,40 @@ pub(in crate::net) async fn open(
 ) -> Result<Connection, ClientError> {
     let config = engine.config.load();
     let mut connection = Connection::open(engine, to, config.tls_replication, timeout).await?;
+    if let Some(password) = engine.node_password()
+        && is_node(engine, to).await
+        && engine.cluster.read(|state| state.has_shared_values_at(to.0, to.1)) == Some(true)
+    {
+        match connection.log_in(Some(NODE_USER), password.as_bytes()).await {
+            Err(ClientError::NotSent(Fault::Refused(_))) => {}
+            outcome => return outcome.map(|()| connection),
+        }
+    }
     let has_other_login = !config.masterauth.is_empty() || !config.masteruser.is_empty();
     if !engine.cluster.is_enabled() || has_other_login || config.requirepass.is_empty() {
         return Ok(connection);
     }
     let reply =
         connection.call(&["PING"], ReplyLimits::LINE).await.map_err(|error| ClientError::NotSent(error.into()))?;
-    if reply.error().is_some_and(|text| text.starts_with("NOAUTH"))
-        && let Some(ping_ms) = engine.administer_cluster(|state| state.ping_node_at(to.0, to.1))
-    {
-        let answer = async {
-            while engine.cluster.read(|state| state.has_answered_at(ping_ms, to.0, to.1)) != Some(true) {
-                sleep(ANSWER_POLL).await;
-            }
-        };
-        let reason = "It wants a password, but no node with its address answers on the cluster bus";
-        within(ANSWER_TIME, reason, answer).await.map_err(|_| ClientError::not_connected(io::Error::other(reason)))?;
+    if reply.error().is_some_and(|text| text.starts_with("NOAUTH")) {
+        if !is_node(engine, to).await {
+            let reason = "It wants a password, but no node with its address answers on the cluster bus";
+            return Err(ClientError::not_connected(io::Error::other(reason)));
+        }
         connection.log_in(None, config.requirepass.as_bytes()).await?;
     }
     Ok(connection)
+}
+
+/// Returns true if a node with this address answers on the bus now.
+async fn is_node(engine: &Engine, (host, port): Address<'_>) -> bool {
+    let Some(ping_ms) = engine.administer_cluster(|state| state.ping_node_at(host, port)) else { return false };
+    let answer = async {
+        while engine.cluster.read(|state| state.has_answered_at(ping_ms, host, port)) != Some(true) {
+            sleep(ANSWER_POLL).await;
+        }
+    };
+    timeout(ANSWER_TIME, answer).await.is_ok()
 }
 
 /// Returns the text for a fault of [`open`].
@@ -67,7 +85,11 @@ pub(super) async fn send_masterauth(engine: &Engine, connection: &mut Connection
     if config.masterauth.is_empty() { Ok(()) } else { connection.log_in(user, config.masterauth.as_bytes()).await }
 }
 
-pub(super) async fn connect(engine: &Engine, to: Address<'_>, timeout: Duration) -> Result<Connection, ClientError> {
+pub(in crate::net) async fn connect(
+    engine: &Engine,
+    to: Address<'_>,
+    timeout: Duration,
+) -> Result<Connection, ClientError> {
     let mut connection = open(engine, to, timeout).await?;
     send_masterauth(engine, &mut connection).await.map(|()| connection)
 }
@@ -101,7 +123,7 @@ pub(super) fn read_nodes(engine: &Engine, to: Address<'_>) -> Result<String, Fau
 }
 
 /// Returns true if another attempt would not help.
-pub(super) fn is_permanent(fault: &Fault) -> bool {
+pub(in crate::net) fn is_permanent(fault: &Fault) -> bool {
     match fault {
         Fault::Connect(_) | Fault::Write(_) | Fault::Read(_) | Fault::Closed => false,
         Fault::ExpectsTls | Fault::ExpectsHttp | Fault::Invalid | Fault::TooLarge => true,
@@ -109,7 +131,7 @@ pub(super) fn is_permanent(fault: &Fault) -> bool {
     }
 }
 
-pub(super) fn explain((host, port): Address<'_>, fault: &Fault) -> String {
+pub(in crate::net) fn explain((host, port): Address<'_>, fault: &Fault) -> String {
     match fault {
         Fault::Connect(error) => format!("Unable to connect to {host}:{port}: {error}"),
         Fault::Closed => "The other node has closed the connection".into(),

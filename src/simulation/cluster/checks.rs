@@ -146,7 +146,7 @@ impl World {
     fn counts_replaced_voter(&self, id: MachineId, rival: MachineId) -> bool {
         let replaced = self.checks.rivals.iter().filter_map(|(one, other)| self.with_older_epoch(*one, *other));
         replaced.filter(|old| *old != id && *old != rival).map(|old| self.id_of(old)).any(|old| {
-            self.read(id, |state| state.find(&old).is_some_and(|key| state.node(key).is_voter())) == Some(true)
+            self.read(id, |state| state.find(&old).is_some_and(|key| state.node(key).has_slots())) == Some(true)
         })
     }
 

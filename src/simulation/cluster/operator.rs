@@ -176,7 +176,7 @@ impl World {
 
     /// Gives the slots that no node claims to a primary, as `redis-cli --cluster fix` does. Their data is lost.
     fn add_missing_slots(&mut self) {
-        let (id, _) = self.running().find(|(_, state)| state.myself().is_voter()).expect("a primary with slots");
+        let (id, _) = self.running().find(|(_, state)| state.myself().has_slots()).expect("a primary with slots");
         let missing = self.running().fold(SlotSet::all(), |missing, (_, state)| missing.without(&state.myself().slots));
         self.administer(id, |state| state.add_slots(&missing));
     }
@@ -193,13 +193,13 @@ impl World {
     /// replicas.
     fn add_new_node(&mut self, id: MachineId) {
         let state = self.state(id);
-        let voters = state.nodes().filter(|(_, node)| node.is_voter());
+        let voters = state.nodes().filter(|(_, node)| node.has_slots());
         let poorest = voters.min_by_key(|(key, _)| state.replicas_of(*key).count()).map(|(_, node)| node.id);
         if state.nodes().count() == 1 {
             let member = self.running().max_by_key(|(_, state)| known_nodes(state).count());
             let (member, ip) = (member.expect("a running process").0, self.machines[id].ip.clone());
             self.administer(member, |state| state.meet(&ip, PORT, PORT + 10_000));
-        } else if let Some(primary) = poorest.filter(|_| state.myself().is_primary() && !state.myself().is_voter()) {
+        } else if let Some(primary) = poorest.filter(|_| state.myself().is_primary() && !state.myself().has_slots()) {
             self.administer(id, |state| state.replicate(&primary, false)).expect("an empty node");
         }
     }

@@ -160,8 +160,11 @@ impl ClusterState {
         if self.myself().is_replica() {
             return Err("Please use SETSLOT only with masters.".into());
         }
+        if matches!(change, SlotChange::ImportingFrom(_)) || change == SlotChange::OwnedBy(self.myself().id) {
+            self.check_may_have_data()?;
+        }
         // The replicas ignore the open slots of such a primary.
-        if self.may_lack_writes_of_replicas() && self.myself().is_voter() {
+        if self.may_lack_writes_of_replicas() && self.myself().has_slots() {
             return Err("This node may have older data than its replicas. Try again later.".into());
         }
         if self.must_clear_slot(slot, change, has_keys) {

@@ -61,7 +61,8 @@ impl Connection {
             return Poll::Ready(());
         }
         // This fails for a Unix socket, which does not need the option.
-        let _ = self.socket.output_ref().set_tcp_nodelay(!engine.config.load().repl_disable_tcp_nodelay);
+        let is_prompt = !engine.config.load().repl_disable_tcp_nodelay;
+        let _ = self.socket.output_ref().map(|socket| socket.set_tcp_nodelay(is_prompt));
         let feed = ReplicaFeed::start(engine, &mut self.session, &request, self.socket.writer(), &mut chunk);
         self.send_chunk(cx, &mut chunk, shared);
         self.replica_sender = Some(ReplicaSender { feed, chunk, timer: None });

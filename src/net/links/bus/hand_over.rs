@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::ClusterState;
-use crate::cluster::manual_failover::HandoverRequest;
+use crate::cluster::manual_failover::{self, HandoverRequest};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::net::client::{ClientError, Fault};
 use crate::net::links::peer;
 use crate::resp::ReplyLimits;
 
-const TIME_LIMIT: Duration = Duration::from_secs(3);
+const TIME_LIMIT: Duration = Duration::from_millis(manual_failover::TIMEOUT_MS);
 const POLL: Duration = Duration::from_millis(10);
 const FAILOVER: &[&str] = &["CLUSTER", "FAILOVER"];
 

@@ -96,7 +96,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
     if world.rng.below(2) == 0 {
         // The newest primary of the shard.
         let primaries =
-            world.running().filter(|(other, state)| other % shards == id % shards && state.myself().is_voter());
+            world.running().filter(|(other, state)| other % shards == id % shards && state.myself().has_slots());
         id = primaries.max_by_key(|(_, state)| state.my_epoch()).map_or(id, |(primary, _)| primary);
     }
     let (is_running, may_lose) = (world.runs(id), may_lose_writes(world, id, shards));

@@ -1,0 +1,94 @@
+//! Connects the commands with the values that belong to the whole cluster. See `cluster::shared`.
+
+use std::sync::Arc;
+
+use crate::acl::user::DEFAULT_NAME;
+use crate::cluster::shared::{Kind, Name};
+use crate::config::find_directive;
+use crate::engine::Session;
+use crate::engine::clients::ClientHandle;
+use crate::engine::clients::origin::Origin;
+use crate::engine::clients::session::{BlockedOn, ReplyMode};
+use crate::engine::cluster::shared::{SharedGoal, SharedWait};
+use crate::execution::context::{CommandResult, Cx};
+use crate::execution::{Executor, RequestBatch};
+use crate::resp::ReplyWriter;
+use crate::types::peer::Product;
+
+/// Ends a command that has changed these values. On `standalone-port`, they become the values of all nodes, and the reply
+/// waits for this. In a transaction, it does not wait.
+pub(super) fn reply_when_shared(
+    cx: &mut Cx<'_>,
+    names: impl IntoIterator<Item = Name>,
+    write_reply: impl FnOnce(&mut ReplyWriter<'_>),
+) -> CommandResult {
+    let mut names = names.into_iter().peekable();
+    let ticket = (cx.session.is_standalone() && names.peek().is_some()).then(|| cx.engine().share(names));
+    match ticket.filter(|_| !cx.denies_blocking() && cx.session.reply_mode == ReplyMode::On) {
+        Some(ticket) => {
+            let mut reply = Vec::new();
+            write_reply(&mut ReplyWriter::new(&mut reply, cx.session.protocol));
+            cx.session.blocked_on = Some(BlockedOn::Shared(SharedWait::new(reply, SharedGoal::Completed(ticket))));
+        }
+        None => write_reply(&mut cx.reply),
+    }
+    Ok(())
+}
+
+/// Returns the shared values that CONFIG SET changes with this directive.
+pub(super) fn names_of_directive(name: &[u8]) -> Vec<Name> {
+    let found = find_directive(&String::from_utf8_lossy(name)).filter(|(directive, _)| directive.is_shared());
+    let Some((directive, _)) = found else { return Vec::new() };
+    let user = (directive.name == "requirepass").then(|| Name::new(Kind::User, DEFAULT_NAME));
+    std::iter::once(Name::new(Kind::Setting, directive.name)).chain(user).collect()
+}
+
+/// Returns the command that gives a server this value.
+fn command_for<'v>(name: &'v Name, value: Option<&'v [u8]>) -> Option<Vec<&'v [u8]>> {
+    Some(match (name.parts()?, value) {
+        ((Kind::Setting, name), Some(value)) if !names_of_directive(name).is_empty() => {
+            vec![b"CONFIG", b"SET", name, value]
+        }
+        ((Kind::User, name), Some(rules)) => {
+            [&b"ACL"[..], b"SETUSER", name, b"reset"].into_iter().chain(rules.split(|byte| *byte == b' ')).collect()
+        }
+        ((Kind::User, name), None) => vec![b"ACL", b"DELUSER", name],
+        ((Kind::Script, _), Some(code)) => vec![b"SCRIPT", b"LOAD", code],
+        ((Kind::ScriptFlush, _), _) => vec![b"SCRIPT", b"FLUSH"],
+        _ => return None,
+    })
+}
+
+/// Lets this server use the next shared value that it may lack. Returns false if there is none, or if it must wait.
+pub fn apply_next(executor: &mut Executor) -> bool {
+    let engine = executor.worker.engine.clone();
+    let value_of = |name: &Name| engine.cluster.shared.read().values.get(name).map(|entry| entry.value.clone());
+    let is_ready = !engine.scripting.busy.is_busy() && !engine.persistence.is_loading();
+    let Some(name) = is_ready.then(|| engine.cluster.shared.read().unapplied.pop_first()).flatten() else {
+        return false;
+    };
+    let Some(value) = value_of(&name) else { return true };
+    let differs = name.is(Kind::ScriptFlush) || engine.value_in_use(&name).as_deref() != value.as_deref();
+    let Some(args) = command_for(&name, value.as_deref()).filter(|_| differs) else { return true };
+    let (mut session, mut reply) = (Session::trusted(Arc::new(ClientHandle::placeholder())), Vec::new());
+    session.origin = Origin::File { author: Product::Cairn };
+    let batch = RequestBatch { arguments: &args, request_ends: &[args.len()], raw: None };
+    let has_run = executor.run(&mut session, &batch, &mut reply).completed == 1;
+    if reply.starts_with(b"-") {
+        let (name, error) = (name.0.escape_ascii(), reply.trim_ascii_end().escape_ascii());
+        tracing::warn!("This node cannot use the value of the cluster for {name}: {error}");
+    }
+    // A client may have changed the value meanwhile.
+    let is_outdated = value_of(&name).as_ref() != Some(&value);
+    let mut shared = engine.cluster.shared.read();
+    let mut again: Vec<Name> = match name.parts() {
+        Some((Kind::ScriptFlush, _)) => {
+            shared.values.all().map(|entry| entry.name.clone()).filter(|name| name.is(Kind::Script)).collect()
+        }
+        Some((Kind::Setting, directive)) => names_of_directive(directive).split_off(1),
+        _ => Vec::new(),
+    };
+    again.extend((!has_run || is_outdated).then_some(name));
+    shared.unapplied.extend(again);
+    has_run
+}
