@@ -108,6 +108,10 @@ impl ClusterState {
 
     /// Begins or ends the period, if the role, the slots or the directive have changed.
     pub(super) fn update_acks_period(&mut self) {
+        // A source replaces the stream, so earlier offsets mean nothing afterwards.
+        if self.environment.follows_source {
+            return self.acks_period = None;
+        }
         let has_new_proof =
             self.has_proven_data() && self.acks_period.as_ref().is_some_and(|period| period.is_provisional);
         if !self.needs_acks() || has_new_proof {

@@ -43,6 +43,8 @@ pub struct Environment {
     /// The most serious reason against a takeover by this server.
     pub obstacle: Option<Obstacle>,
     pub disk: Disk,
+    /// True while this primary takes its data from a server outside of the cluster.
+    pub follows_source: bool,
 }
 
 impl Environment {

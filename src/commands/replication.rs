@@ -306,6 +306,14 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+/// Returns the replicas that INFO and ROLE list. On `standalone-port`, the other nodes are part of the one server. Clients
+/// and Sentinels would otherwise try to use them as ordinary replicas.
+pub(super) fn visible_replicas(cx: &Cx<'_>) -> Vec<Arc<Replica>> {
+    let mut replicas = cx.engine().replication.replicas.connected();
+    replicas.retain(|replica| !cx.session.is_standalone() || replica.node_id.lock().is_none());
+    replicas
+}
+
 /// ROLE
 pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     if let Some(status) = cx.engine().replication.role.status() {
@@ -322,14 +330,8 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         cx.reply.integer(offset);
         return Ok(());
     }
-    let online: Vec<_> = cx
-        .engine()
-        .replication
-        .replicas
-        .connected()
-        .into_iter()
-        .filter(|replica| replica.progress().is_online())
-        .collect();
+    let mut online = visible_replicas(cx);
+    online.retain(|replica| replica.progress().is_online());
     cx.reply.array(3);
     cx.reply.bulk_text("master");
     cx.reply.integer(cx.engine().feeds.replication_stream.end() as i64);

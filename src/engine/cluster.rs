@@ -26,6 +26,7 @@ pub mod shared;
 pub mod slot_change;
 pub mod slot_imports;
 pub mod slots;
+pub mod source;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -78,6 +79,7 @@ pub struct Cluster {
     /// Does not change after the start.
     has_standalone_port: AtomicBool,
     pub shared: SharedState,
+    source: Mutex<Option<source::Source>>,
     /// The slots that have the state `NOT_OWNED`, and those that have the state `HIDDEN`. Only `apply_topology` locks
     /// these sets, before it locks slots.
     marked_slots: Mutex<[SlotSet; 2]>,
@@ -292,6 +294,7 @@ impl Engine {
         };
         Environment {
             disk,
+            follows_source: self.cluster.source.lock().is_some(),
             now_ms: clock::steady_ms(),
             unix_ms: clock::unix_ms(),
             replication_id,

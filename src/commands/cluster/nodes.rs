@@ -131,10 +131,8 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         field("cluster_known_nodes", &state.nodes().count());
         field("cluster_size", &state.shard_count());
         let voters = state.voter_set();
-        if voters.has_list() {
-            field("cluster_voters", &voters.current);
-            voters.next.iter().for_each(|next| field("cluster_next_voters", next));
-        }
+        field("cluster_voters", &voters.current);
+        voters.next.iter().for_each(|next| field("cluster_next_voters", next));
         if state.myself().profile.is_witness {
             field("cluster_my_witness", &1);
         }

@@ -15,6 +15,7 @@ use crate::base::quoting::{escape, one_line};
 use crate::base::slot_set::SlotSet;
 use crate::base::version::{self, CAIRN_VERSION, VALKEY_VERSION};
 use crate::base::{clock, memory};
+use crate::commands::replication::visible_replicas;
 use crate::config::choices::{Choice, Supervised};
 use crate::config::modules::{BUILT_IN, Module};
 use crate::engine::messages::pubsub::SubscriptionKind;
@@ -569,7 +570,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         Some(status) => write_primary(cx, &status, text),
         None => text.field("role", "master"),
     }
-    let replicas = engine.replication.replicas.connected();
+    let replicas = visible_replicas(cx);
     text.field("connected_slaves", replicas.len());
     if config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0 {
         let good = engine.replication.replicas.count_good(now_ms, u64::from(config.min_replicas_max_lag));

@@ -97,6 +97,19 @@ pub static ROWS: &[CommandSpec] = &[
                 "Removes all slots of this node.",
                 "O(1)",
             ),
+            row(
+                "follow",
+                -4,
+                ADMIN | NOSCRIPT | NO_MULTI | NO_ASYNC_LOADING | ALL_SLOTS | SKIP_SLOWLOG,
+                cluster::follow,
+            )
+            .doc("8.8.0", "Lets the primary of a group take the data of another server.", "O(1)")
+            .args(&[
+                string("host"),
+                string("port"),
+                string("username").optional(),
+                string("password").optional(),
+            ]),
             admin_row("forget", 3, cluster::forget)
                 .doc("3.0.0", "Removes a node from the list of known nodes.", "O(1)")
                 .args(NODE_ID),

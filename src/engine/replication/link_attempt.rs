@@ -5,6 +5,7 @@
 //! The caller must not hold the global lock.
 
 use crate::base::clock;
+use crate::engine::cluster::source::Source;
 use crate::engine::state::Engine;
 use crate::replication::link_error::LinkError;
 use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
@@ -32,7 +33,7 @@ impl Engine {
         let was_primary = self.replication.unshared_writes.since_ms().is_some();
         let link = self.replication.role.with_link(|link| (link.has_followed(), link.gap()));
         let (has_followed, gap) = link.unwrap_or_default();
-        ReplicaInfo {
+        let info = ReplicaInfo {
             user: config.masteruser.clone(),
             password: Some(config.masterauth.clone()).filter(|password| !password.is_empty()),
             listening_port: match config.replica_announce_port {
@@ -52,7 +53,10 @@ impl Engine {
             ),
             must_promote_target: self.replication.failover.is_handing_over(),
             copy_slots: None,
-        }
+        };
+        let Some(Source { user, password, .. }) = self.source() else { return info };
+        // Without a port, the Sentinels of the source can neither promote this node nor change its role.
+        ReplicaInfo { user, password, listening_port: 0, node_id: None, ..info }
     }
 
     /// Starts the handshake on a new connection. Also returns the first command to send.

@@ -265,6 +265,7 @@ impl Engine {
 
     fn set_link_target(&self, primary: Option<PrimaryAddress>, gap: Option<Obstacle>) {
         let is_replica = primary.is_some();
+        self.forget_source_unless(primary.as_ref());
         let mut state = self.replication.role.state.lock();
         if let Some(connection) = state.change(primary, clock::steady_ms()) {
             connection.set_flag(flag::FORMER_PRIMARY, true);

@@ -199,7 +199,11 @@ impl ConnectAttempt<'_> {
 
     async fn connect(&self) -> Result<Connection, LinkError> {
         let PrimaryAddress { host, port } = &self.primary;
-        let socket = peer::open(&self.link.engine, (host, *port), self.timeout()).await?;
+        let (engine, to) = (&self.link.engine, (host.as_str(), *port));
+        let socket = match engine.source() {
+            Some(_) => Connection::open(engine, to, engine.config.load().tls_replication, self.timeout()).await?,
+            None => peer::open(engine, to, self.timeout()).await?,
+        };
         if let Err(error) = tcp::grow_receive_buffer(socket.stream().socket.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
             tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
         }
@@ -228,7 +232,8 @@ impl ConnectAttempt<'_> {
     /// to which this attempt has connected. A full sync from another server would erase the data set.
     async fn identify_primary_on_bus(&self) -> Result<(), LinkError> {
         let (engine, PrimaryAddress { host, port }) = (&self.link.engine, &self.primary);
-        let Some(since_ms) = engine.administer_cluster(ClusterState::ping_primary) else { return Ok(()) };
+        let since_ms = engine.administer_cluster(ClusterState::ping_primary).filter(|_| engine.source().is_none());
+        let Some(since_ms) = since_ms else { return Ok(()) };
         let answered = async {
             while engine.cluster.read(|state| state.has_primary_answered(since_ms, host, *port)) != Some(true) {
                 tokio::time::sleep(IDENTIFY_POLL).await;

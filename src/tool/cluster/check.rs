@@ -9,8 +9,9 @@ use super::client::{Client, in_parallel};
 use super::handovers::{self, StuckHandover};
 use super::moves::stray_keys::StrayKeys;
 use super::view::{self, NodeReport, NodeView};
+use super::voters::{self, Voters};
 use super::write_error::WriteError;
-use super::{Credentials, NodeArguments};
+use super::{Credentials, NodeArguments, differences};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
@@ -73,7 +74,10 @@ impl Findings {
 pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let mut findings = Findings::read(&mut client, &node.credentials)?;
-    findings.problems.extend(find_stray_keys(&view::read(&mut client)?, node));
+    let nodes = view::read(&mut client)?;
+    findings.problems.extend(find_stray_keys(&nodes, node));
+    let differences = differences::find(&nodes, &node.credentials).into_iter();
+    findings.problems.extend(differences.map(|one| Problem { what: one.describe(), remedy: act(one.remedy()) }));
     match &findings.problems[..] {
         _ if as_json => println!("{}", findings.to_json()),
         [] => println!(
@@ -134,14 +138,20 @@ fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {
 fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], any_node: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |what: String, remedy: Remedy| problems.push(Problem { what, remedy });
-    let voters = || nodes.iter().filter(|node| node.slot_count() > 0);
-    let (voter_count, silent_count) = (voters().count(), voters().filter(|node| node.is_silent()).count());
-    let has_majority = silent_count == 0 || 2 * silent_count < voter_count;
-    if !has_majority {
+    let own_report = nodes.iter().zip(reports).find_map(|(node, own)| own.as_ref().ok().filter(|_| node.has("myself")));
+    let voters = Voters::of(own_report.map_or("", |own| &own.info), nodes);
+    let losses = voters.without_majority(nodes, |node| !node.is_silent());
+    let has_majority = losses.is_none();
+    if let Some((silent_count, voter_count)) = losses {
+        let kind = if voters == Voters::of("", nodes) { "primaries" } else { "voters" };
         report(
-            format!("The cluster is down: {silent_count} of {voter_count} primaries do not answer {any_node}."),
-            act("No replica can win an election. Check the network first: these primaries may still serve clients."),
+            format!("The cluster is down: {silent_count} of {voter_count} {kind} do not answer {any_node}."),
+            act(format!(
+                "No replica can win an election. Check the network first: these {kind} may still serve clients."
+            )),
         );
+    } else if reports.iter().all(Result::is_ok) && voters::are_too_few(nodes, reports.iter().flatten()) {
+        report(voters::NO_ELECTIONS.into(), act(voters::NO_ELECTIONS_ADVICE));
     }
     let covered: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
     if covered < SLOT_COUNT {

@@ -19,7 +19,7 @@ pub struct Credentials {
     pub(super) password: Option<String>,
     /// Connect with TLS. This needs --cacert or --cacertdir
     #[arg(long)]
-    tls: bool,
+    pub(super) tls: bool,
     /// File with the trusted certificates
     #[arg(long, value_name = "FILE", requires = "tls", value_parser = local_path())]
     cacert: Option<PathBuf>,
@@ -53,6 +53,11 @@ impl Credentials {
     pub(super) fn self_signed(certificate: &Path, key: &Path) -> Credentials {
         let (cert, key) = (Some(certificate.to_owned()), Some(key.to_owned()));
         Credentials { tls: true, cacert: cert.clone(), cert, key, ..Credentials::default() }
+    }
+
+    /// Returns the same settings of TLS, with another login.
+    pub(super) fn with_login(&self, user: Option<String>, password: Option<String>) -> Credentials {
+        Credentials { user, password, ..self.clone() }
     }
 
     /// Returns the password for AUTH, or `None` if no login is needed. A user with `nopass` accepts any password.

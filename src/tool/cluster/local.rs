@@ -13,8 +13,10 @@ use std::process::{Command, Stdio};
 
 use super::client::Client;
 use super::interrupt::Interrupt;
+use super::local_ports::{self, GroupPorts};
 use super::members::wait;
-use super::{Credentials, UpArguments, local_tls, view};
+use super::view::NodeReport;
+use super::{Credentials, UpArguments, local_tls, view, voters};
 use crate::base::directory;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::base::open_files::{self, Reserve};
@@ -26,7 +28,7 @@ use crate::tool::plural::counted;
 use crate::tool::shell::shell_word;
 
 const HOST: &str = "127.0.0.1";
-/// Contains the first port, the number of nodes and the number of primaries.
+/// Contains the first port, the number of nodes, the number of primaries, and the first [`GroupPorts`] if there are any.
 const PLAN_FILE: &str = "unfinished";
 /// A configuration file for all nodes. `--replica-acks` changes it, and users can add other directives.
 const DIRECTIVES_FILE: &str = "cairn.conf";
@@ -38,25 +40,32 @@ const METRICS_PORT_OFFSET: u16 = 21_000;
 struct Plan {
     ports: Vec<u16>,
     primaries: usize,
+    group_ports: Option<GroupPorts>,
 }
 
 impl Plan {
-    fn new(first_port: u16, count: u16, primaries: u16) -> Option<Plan> {
+    fn new(first_port: u16, count: u16, primaries: u16, group_ports: Option<GroupPorts>) -> Option<Plan> {
         let last_port = first_port.checked_add(count.checked_sub(1)?)?;
-        let plan = Plan { ports: (first_port..=last_port).collect(), primaries: usize::from(primaries) };
+        let plan = Plan { ports: (first_port..=last_port).collect(), primaries: usize::from(primaries), group_ports };
         (1..=count).contains(&primaries).then_some(plan)
     }
 
     /// Returns the plan of the unfinished cluster in a directory.
     fn read(dir: &Path) -> Option<Plan> {
         let text = fs::read_to_string(dir.join(PLAN_FILE)).ok()?;
-        let mut numbers = text.split_whitespace().map(|number| number.parse().ok());
-        Plan::new(numbers.next()??, numbers.next()??, numbers.next()??)
+        let numbers: Vec<u16> = text.split_whitespace().map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let ([first_port, count, primaries], rest) = numbers.split_first_chunk()?;
+        Plan::new(*first_port, *count, *primaries, rest.try_into().ok().map(GroupPorts))
     }
 
     fn write(&self, dir: &Path) -> std::io::Result<()> {
         directory::create(dir)?;
-        fs::write(dir.join(PLAN_FILE), format!("{} {} {}\n", self.ports[0], self.ports.len(), self.primaries))
+        let group = self.group_ports.map_or(String::new(), |GroupPorts([one, other])| format!(" {one} {other}"));
+        fs::write(dir.join(PLAN_FILE), format!("{} {} {}{group}\n", self.ports[0], self.ports.len(), self.primaries))
+    }
+
+    fn group_ports_of(&self, port: u16) -> Option<GroupPorts> {
+        self.group_ports.map(|first| first.plus(port - self.ports[0]))
     }
 }
 
@@ -188,6 +197,9 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), ToolError> {
     if let Some(free) = port.checked_add(METRICS_PORT_OFFSET).filter(|port| TcpListener::bind((HOST, *port)).is_ok()) {
         command.args(["--metrics-port", &free.to_string(), "--metrics-bind", HOST]);
     }
+    if node_dir.join(local_ports::FILE).exists() {
+        command.args(["--include", local_ports::FILE]);
+    }
     if dir.join(DIRECTIVES_FILE).exists() {
         // The path is relative to the node's directory. In a full path, `include` would expand `*` and `[`.
         command.args(["--include", &format!("../{DIRECTIVES_FILE}")]);
@@ -217,7 +229,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
                 return Err(format!("--replica-acks {acks} needs at least --replicas {acks}").into());
             }
             let count = arguments.primaries * (arguments.replicas + 1);
-            let plan = Plan::new(arguments.port, count, arguments.primaries);
+            let plan = Plan::new(arguments.port, count, arguments.primaries, GroupPorts::choose(arguments)?);
             Some(plan.ok_or("there are not enough ports after --port")?)
         }
         false => Plan::read(dir).inspect(|_| println!("Completing the unfinished cluster in {}.", dir.display())),
@@ -229,6 +241,11 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
         if connect(*port, dir)?.is_none() {
             missing.push(*port);
         }
+    }
+    let mut group_ports =
+        missing.iter().filter_map(|port| plan.as_ref()?.group_ports_of(*port)).flat_map(|both| both.0);
+    if let Some(port) = group_ports.find(|port| is_in_use(*port)) {
+        return Err(format!("another program uses the port {port}. See --standalone-port and --sentinel-port").into());
     }
     if !missing.is_empty() {
         check_open_files(ports.len())?;
@@ -251,6 +268,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
                 .map_err(|error| format!("can't write a certificate to {}: {error}", dir.display()))?;
         }
     }
+    ports.iter().try_for_each(|port| plan.group_ports_of(*port).map_or(Ok(()), |own| own.write(dir, *port)))?;
     configure()?;
     let started = missing.iter().try_for_each(|port| interrupt.check().and_then(|()| start(port)));
     started.and_then(|()| create(plan, dir, &interrupt)).map_err(|reason| {
@@ -345,16 +363,29 @@ fn wait_for_nodes(
         format!(" --tls --cacert {certificate} --cert {certificate} --key {key}")
     });
     let page = page.map_or(String::new(), |url| format!("In a browser:    {url}\n"));
-    let dir = dir.display();
-    let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
+    let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {}", dir.display()))?;
+    let group_ports: Vec<GroupPorts> = members.iter().filter_map(|port| GroupPorts::read(dir, *port)).collect();
+    let usage = match group_ports.first() {
+        None => format!("Use it:          redis-cli -c -p {first}{tls}\n"),
+        Some(GroupPorts([standalone, _])) => {
+            let [servers, sentinels] =
+                [0, 1].map(|at| group_ports.iter().map(|own| address(own.0[at])).collect::<Vec<_>>().join(" "));
+            format!(
+                "Use it:          redis-cli -p {standalone}{tls}\n\
+                 As one server:   any of {servers}\n\
+                 With Sentinel:   {sentinels}, with the name mymaster\n"
+            )
+        }
+    };
     println!(
-        "The cluster is running: {} on the ports {first} to {}, with their data in {dir}.\n\n\
-         Use it:          redis-cli -c -p {first}{tls}\n\
+        "The cluster is running: {} on the ports {first} to {}, with their data in {}.\n\n\
+         {usage}\
          {page}\
          Show the nodes:  {tool} status 127.0.0.1:{first}{tls}\n\
          Stop it:         {down}",
         counted(members.len(), "node", "nodes"),
         members[members.len() - 1],
+        dir.display(),
     );
     Ok(ToolStatus::Intact)
 }
@@ -422,6 +453,15 @@ fn create(plan: &Plan, dir: &Path, interrupt: &Interrupt) -> Result<(), ToolErro
             interrupt.check()?;
             Ok(Client::field(&client.text(&["INFO", "replication"])?, "master_link_status") != "down")
         })?;
+    }
+    let mut reports = Vec::new();
+    wait("the choice of the voters", || {
+        interrupt.check()?;
+        reports = clients.iter_mut().map(NodeReport::read).collect::<Result<_, _>>()?;
+        Ok(voters::are_settled(reports.iter()))
+    })?;
+    if voters::are_too_few(&reports[0].view, reports.iter()) {
+        eprintln!("Warning: {} {}", voters::NO_ELECTIONS, voters::NO_ELECTIONS_ADVICE);
     }
     Ok(())
 }

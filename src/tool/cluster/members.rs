@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::client::Client;
 use super::leaving::keep_roles;
 use super::view::{self, NodeReport, NodeView};
+use super::voters::Voters;
 use super::{Credentials, NodeArguments, functions, mark, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
@@ -117,7 +118,11 @@ pub fn add(
         return rebalance_when_ready(node, &mut new);
     }
     if replica_of.is_none() {
-        if NodeReport::read(&mut new)?.needs_acks() {
+        let report = NodeReport::read(&mut new)?;
+        if report.is_witness() {
+            return Ok(ToolStatus::Intact);
+        }
+        if report.needs_acks() {
             println!(
                 "With replica-acks, it needs replicas first: cairn cluster add NEW_NODE {} --replica-of {id}",
                 node.node
@@ -221,6 +226,20 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
     if let Some(replica) = nodes.iter().find(|known| known.primary.as_deref() == Some(id)) {
         return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address).into());
     }
+    let mut read_voters = || -> Result<(Voters, Vec<NodeView>), ToolError> {
+        let (nodes, info) = when_loaded(|| Ok((view::read(&mut client)?, client.text(&["CLUSTER", "INFO"])?)))?;
+        Ok((Voters::of(&info, &nodes), nodes))
+    };
+    // An earlier removal may still change the voters.
+    wait("waiting for a majority of the other voters", || {
+        let (voters, nodes) = read_voters()?;
+        let has_majority =
+            |removed: &str| voters.without_majority(&nodes, |node| !node.is_silent() && node.id != removed).is_none();
+        Ok(has_majority(id) || !has_majority(""))
+    })
+    .map_err(|reason| {
+        reason.with_note("Without this node, the cluster would be down. First start or remove the failed nodes.")
+    })?;
     // Connect to all nodes first, so that an error changes nothing.
     let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
     let connect = |known: &NodeView| Client::connect(&known.address, credentials);
@@ -242,6 +261,11 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
             .map(drop)
             .or_else(|error| if error.reply().contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
+    // The seed may be the removed node, or may have no majority. Neither is an error.
+    let _ = wait("the change of the voters", || {
+        let (voters, nodes) = read_voters()?;
+        Ok(voters.are_members(&nodes) || voters.without_majority(&nodes, |node| !node.is_silent()).is_some())
+    });
     println!("{} is no longer part of the cluster.", removed.address);
     // A node has no address if another node answers in its place.
     if !has_answered && !removed.has("noaddr") {

@@ -4,6 +4,7 @@
 pub(crate) mod check;
 pub(crate) mod client;
 mod credentials;
+mod differences;
 pub(crate) mod evictions;
 mod functions;
 mod handovers;
@@ -11,9 +12,11 @@ mod interrupt;
 mod layout;
 mod leaving;
 mod local;
+mod local_ports;
 mod local_tls;
 pub(super) mod mark;
 mod members;
+mod move_in;
 mod moves;
 mod peer_addresses;
 mod plan;
@@ -21,6 +24,7 @@ pub(crate) mod rebalance;
 mod status;
 pub(crate) mod transfer;
 pub(crate) mod view;
+mod voters;
 pub(crate) mod write_error;
 
 use std::path::PathBuf;
@@ -63,6 +67,8 @@ enum ClusterCommand {
     Create(layout::LayoutArguments),
     /// Remove all nodes that are not listed, after moving their slots to the others. It is safe to repeat
     Shrink(layout::ShrinkArguments),
+    /// Move the data of a running Redis, Valkey or Cairn into a group, and let the group take over. It is safe to repeat
+    MoveIn(move_in::MoveInArguments),
     /// Show the nodes with their roles, slots, keys, memory and lag
     Status {
         #[command(flatten)]
@@ -144,6 +150,12 @@ pub struct UpArguments {
     /// Port of the first node. The others have the ports after it
     #[arg(long, default_value_t = 7001)]
     port: u16,
+    /// The standalone-port of the first node of a group. With at least two replicas, the default is --port plus 1000
+    #[arg(long, value_name = "PORT")]
+    standalone_port: Option<u16>,
+    /// The sentinel-port of the first node of a group. With at least two replicas, the default is --port plus 2000
+    #[arg(long, value_name = "PORT")]
+    sentinel_port: Option<u16>,
     /// Directory for the data of all nodes
     #[arg(long, default_value = "cluster", value_parser = local_path())]
     dir: PathBuf,
@@ -155,6 +167,7 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, ToolError> {
         ClusterCommand::Down { dir } => local::down(dir),
         ClusterCommand::Create(arguments) => layout::create(arguments),
         ClusterCommand::Shrink(arguments) => layout::shrink(arguments),
+        ClusterCommand::MoveIn(arguments) => move_in::run(arguments),
         ClusterCommand::Status { node, watch, json } => status::run(node, *watch, *json),
         ClusterCommand::Check { node, json } => check::run(node, *json),
         ClusterCommand::FinishMoves { node } => moves::finish(node),

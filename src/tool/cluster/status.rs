@@ -65,6 +65,10 @@ fn number(info: &str, field: &str) -> u64 {
     Client::field(info, field).parse().unwrap_or(0)
 }
 
+fn role(node: &NodeView, report: &Result<NodeReport, ToolError>) -> &'static str {
+    node.role(report.is_ok(), report.as_ref().is_ok_and(NodeReport::is_witness))
+}
+
 impl Status {
     /// `info` is a reply to CLUSTER INFO.
     fn read(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> Status {
@@ -115,7 +119,7 @@ impl Status {
             json!({
                 "id": node.id,
                 "address": node.address,
-                "role": node.role(found.is_ok()),
+                "role": role(node, found),
                 "primary": node.primary,
                 "slots": node.ranges,
                 "keys": report.map(NodeReport::key_count),
@@ -153,7 +157,7 @@ impl Status {
             let slots = if node.primary.is_some() { "-".to_owned() } else { node.slot_count().to_string() };
             let address =
                 if node.primary.is_some() { format!("{INDENT}{}", node.address) } else { node.address.clone() };
-            row([&address, node.role(found.is_ok()), &slots, &keys, &memory, &lag, &node.id]);
+            row([&address, role(node, found), &slots, &keys, &memory, &lag, &node.id]);
         }
         notes.iter().fold(text, |text, note| format!("{text}\n{note}\n"))
     }

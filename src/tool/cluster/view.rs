@@ -86,11 +86,12 @@ impl NodeView {
     }
 
     /// Returns the role of a working node, and otherwise its state. `has_replied` tells if this process has reached it.
-    pub fn role(&self, has_replied: bool) -> &'static str {
+    pub fn role(&self, has_replied: bool, is_witness: bool) -> &'static str {
         match &self.primary {
             _ if self.has("handshake") => "joining",
             _ if self.has("fail") => "failed",
             _ if self.has("fail?") || !has_replied => "silent",
+            _ if is_witness => "witness",
             None if !self.has("slave") => "primary",
             _ => "replica",
         }
@@ -191,13 +192,19 @@ pub struct NodeReport {
     pub view: Vec<NodeView>,
     /// False for some seconds after the start of the node, and after it has lost the majority.
     pub is_cluster_up: bool,
-    /// The reply to INFO.
+    /// The replies to INFO and to CLUSTER INFO.
     pub info: String,
 }
 
 impl NodeReport {
     pub fn read(client: &mut Client) -> Result<NodeReport, ToolError> {
-        Ok(NodeReport { view: read(client)?, is_cluster_up: is_cluster_up(client)?, info: client.text(&["INFO"])? })
+        let (view, cluster_info) = (read(client)?, client.text(&["CLUSTER", "INFO"])?);
+        let is_cluster_up = Client::field(&cluster_info, "cluster_state") == "ok";
+        Ok(NodeReport { view, is_cluster_up, info: client.text(&["INFO"])? + &cluster_info })
+    }
+
+    pub fn is_witness(&self) -> bool {
+        Client::field(&self.info, "cluster_my_witness") == "1"
     }
 
     /// Returns true if `replica-acks` is above 0 on the node. Only then does its INFO have this field.
@@ -237,7 +244,7 @@ pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result
     })
 }
 
-/// Returns what each working primary says about itself. Fails if a slot is open, has two owners, or has an owner
+/// Returns what each working primary says about itself. A witness is left out. Fails if a slot is open, has two owners, or has an owner
 /// without an address.
 pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, ToolError> {
     let mut known = read(&mut Client::connect(address, credentials)?)?;
@@ -248,7 +255,11 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
     }
     let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
     for (known, report) in known.iter().zip(read_reports(&known, credentials)) {
-        let own = report?.myself().filter(|own| own.id == known.id).cloned();
+        let report = report?;
+        if report.is_witness() {
+            continue;
+        }
+        let own = report.myself().filter(|own| own.id == known.id).cloned();
         let own = own.ok_or(format!("{} has another id now", known.address))?;
         if !own.moving.is_empty() {
             return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {address}", known.address).into());

@@ -64,9 +64,10 @@ pub(super) fn overview(visitor: &mut Visitor, input: &Value) -> Output {
                     with_history,
                 ),
             };
-            let shards = shard_primaries(&visitor.engine);
-            let nodes =
-                in_parallel(&nodes, |node| describe(node, shards.get(&node.id).unwrap_or(&node.id), read(node)));
+            let (shards, engine) = (shard_primaries(&visitor.engine), visitor.engine.clone());
+            let nodes = in_parallel(&nodes, |node| {
+                describe(&engine, node, shards.get(&node.id).unwrap_or(&node.id), read(node))
+            });
             (if view::is_cluster_up(&mut visitor.client)? { "ok" } else { "fail" }, nodes)
         }
     };
@@ -88,11 +89,13 @@ fn shard_primaries(engine: &Engine) -> BTreeMap<String, String> {
     primaries
 }
 
-fn describe(node: &NodeView, shard: &str, figures: Result<Value, ToolError>) -> Value {
+fn describe(engine: &Engine, node: &NodeView, shard: &str, figures: Result<Value, ToolError>) -> Value {
+    let is_witness =
+        engine.cluster.read(|state| state.nodes().any(|(_, own)| own.profile.is_witness && own.id.as_str() == node.id));
     let mut described = json!({
         "id": node.id,
         "address": node.address,
-        "role": node.role(figures.is_ok()),
+        "role": node.role(figures.is_ok(), is_witness == Some(true)),
         "primary": node.primary,
         "shard": shard,
         "slots": node.ranges,

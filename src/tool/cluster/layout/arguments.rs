@@ -7,7 +7,8 @@ use crate::tool::cluster::client::{accepts_connections, in_parallel, parse_addre
 
 #[derive(Args)]
 pub struct LayoutArguments {
-    /// The nodes of one shard, for example a:6379,b:6379. In a new shard, the first node becomes the primary
+    /// The nodes of one shard, for example a:6379,b:6379. In a new shard, the first node becomes the primary.
+    /// A witness can be listed with any shard
     #[arg(required = true, value_name = "SHARD", value_parser = parse_shard)]
     pub(super) shards: Vec<ShardAddresses>,
     /// Give up after this time without progress

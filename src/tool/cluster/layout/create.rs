@@ -9,6 +9,7 @@ use super::step::Step;
 use super::survey::{ListedNode, OtherKind, Survey};
 use super::turn::LayoutCommand;
 use crate::base::key_slot::SLOT_COUNT;
+use crate::tool::cluster::voters;
 
 /// Returns no steps if the cluster has the layout, and serves clients.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
@@ -42,6 +43,9 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     let balance =
         Step::Balance { seed: seed.address.clone(), ids, leaving: Vec::new(), command: LayoutCommand::Create };
     let is_unfinished = primaries.iter().any(|primary| primary.own.slot_count() == 0 || primary.has_mark);
+    if !is_unfinished && !voters::are_settled(survey.nodes.iter().map(|node| &node.report)) {
+        return Err(Obstacle::NoVoters);
+    }
     Ok(if is_unfinished { vec![balance] } else { Vec::new() })
 }
 
@@ -83,7 +87,8 @@ fn primary_of(survey: &Survey, shard: usize) -> Result<&ListedNode, Obstacle> {
         (Some(owner), None) => Ok(owner),
         (None, _) => {
             let is_alone = |node: &&ListedNode| nodes().all(|other| other.own.primary.as_ref() != Some(&node.own.id));
-            let primary = nodes().filter(|node| node.own.has("master")).min_by_key(is_alone);
+            let primary =
+                nodes().filter(|node| node.own.has("master") && !node.report.is_witness()).min_by_key(is_alone);
             primary.ok_or_else(|| Obstacle::NoPrimary(nodes().take(1).map(|node| node.address.as_str()).collect()))
         }
     }
@@ -93,7 +98,7 @@ fn replicate(survey: &Survey, primaries: &[&ListedNode]) -> Vec<Step> {
     let step = |node: &ListedNode| {
         let primary = primaries[node.shard];
         let is_right = node.own.id == primary.own.id || node.own.primary.as_ref() == Some(&primary.own.id);
-        (!is_right).then(|| Step::Replicate {
+        (!is_right && !node.report.is_witness()).then(|| Step::Replicate {
             node: node.address.clone(),
             primary: primary.address.clone(),
             primary_id: primary.own.id.clone(),

@@ -41,6 +41,7 @@ pub(super) enum Obstacle {
     NotSynced(String),
     NotConnected(String),
     NotServing(String),
+    NoVoters,
 }
 
 impl Obstacle {
@@ -67,7 +68,8 @@ impl Obstacle {
             | Obstacle::DifferentView(_)
             | Obstacle::NotSynced(_)
             | Obstacle::NotConnected(_)
-            | Obstacle::NotServing(_) => false,
+            | Obstacle::NotServing(_)
+            | Obstacle::NoVoters => false,
         }
     }
 }
@@ -131,7 +133,7 @@ impl fmt::Display for Obstacle {
             Obstacle::TwoPrimaries(one, other) => {
                 write!(out, "{one} and {other} both have slots, but are listed as one shard")
             }
-            Obstacle::NoPrimary(node) => write!(out, "the listed shard of {node} has only replicas"),
+            Obstacle::NoPrimary(node) => write!(out, "the listed shard of {node} has only replicas or witnesses"),
             Obstacle::LastWorkingNode(node) => write!(
                 out,
                 "a restart would stop {node}, but no other node of its shard can take over. Repair the other nodes, \
@@ -147,6 +149,7 @@ impl fmt::Display for Obstacle {
                 write!(out, "{node} does not reach the other nodes yet. Check the connections between the bus ports")
             }
             Obstacle::NotServing(node) => write!(out, "{node} does not serve clients yet"),
+            Obstacle::NoVoters => out.write_str("the nodes have not chosen their voters yet"),
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::base::clock;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 use crate::tool::cluster::interrupt::Interrupt;
+use crate::tool::cluster::voters;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 
@@ -26,7 +27,10 @@ const REPEAT_MS: u64 = 5000;
 pub(super) type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
 
 pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
-    run(arguments, LayoutCommand::Create, super::create::next_steps)?;
+    let survey = run(arguments, LayoutCommand::Create, super::create::next_steps)?;
+    if voters::are_too_few(&survey.seed()?.report.view, survey.nodes.iter().map(|node| &node.report)) {
+        eprintln!("Warning: {} {}", voters::NO_ELECTIONS, voters::NO_ELECTIONS_ADVICE);
+    }
     let (shards, nodes) = (arguments.shards.len(), arguments.shards.iter().map(|shard| shard.0.len()).sum::<usize>());
     let (nodes, shards) = (counted(nodes, "node", "nodes"), counted(shards, "shard", "shards"));
     println!("The cluster has {nodes} in {shards}, and all {SLOT_COUNT} slots are served.");
@@ -44,7 +48,8 @@ pub fn shrink(arguments: &ShrinkArguments) -> Result<ToolStatus, ToolError> {
     Ok(ToolStatus::Intact)
 }
 
-fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> Result<(), ToolError> {
+/// Returns the last survey.
+fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> Result<Survey, ToolError> {
     let credentials = &arguments.credentials;
     credentials.connector()?;
     let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
@@ -59,7 +64,7 @@ fn run(arguments: &LayoutArguments, command: LayoutCommand, choose: Chooser) -> 
         let taken = survey.require_distinct().and(taken);
         let steps = match (taken, choose(&survey)) {
             (Err(obstacle @ (Obstacle::OtherCommand | Obstacle::Shrinking)), _) => Err(obstacle),
-            (Ok(()), Ok(steps)) if steps.is_empty() => return Ok(()),
+            (Ok(()), Ok(steps)) if steps.is_empty() => return Ok(survey),
             (taken, chosen) => chosen.and_then(|steps| taken.map(|()| steps)),
         };
         let obstacle = match steps {
