@@ -133,7 +133,8 @@ impl ClusterState {
         }
         if mode == FailoverMode::Takeover {
             self.give_up_lost_voters();
-            self.bump_epoch();
+            // After a restart, a replica has the epoch of its primary, which may be the highest.
+            self.take_next_epoch();
             self.replace_primary(primary);
         } else {
             self.begin_manual_failover(mode == FailoverMode::Force);

@@ -50,6 +50,20 @@ fn a_manual_failover_takes_over_all_data() {
 }
 
 #[test]
+fn the_takeover_of_a_restarted_replica_has_a_new_epoch() {
+    let mut world = small_cluster(2, &config(15_000));
+    world.kill(5);
+    world.start(5);
+    world.run_until(10_000, |world| world.is_synced(5));
+    let old_epoch = world.state(2).my_epoch();
+    assert_eq!(old_epoch, world.state(5).current_epoch());
+    world.kill(2);
+    world.machines[5].may_lose_data = true;
+    world.administer(5, |state| state.fail_over(FailoverMode::Takeover)).unwrap();
+    assert!(world.state(5).my_epoch() > old_epoch);
+}
+
+#[test]
 fn a_cluster_heals_after_all_addresses_have_changed() {
     let mut world = World::new(3, 6, &config(15_000));
     (0..6).for_each(|id| world.configure(id, |config| config.cluster_announce_hostname = format!("machine-{id}")));
