@@ -35,7 +35,7 @@ pub(super) fn change_catalog(
     engine.catalog.replace(new.clone());
     cx.worker.stats.dirty.add(1);
     // After a flush of another database, a primary sends its indexes again in the same transaction.
-    if cx.in_exec && cx.session.has_final_writes() {
+    if cx.in_exec && cx.session.is_from_primary_or_file() {
         cx.worker.engine.indexes.follow_earlier_catalog();
     } else {
         cx.worker.engine.indexes.follow_catalog();
@@ -86,7 +86,8 @@ pub(super) fn flush_indexes(cx: &mut Cx<'_>) -> Result<bool, ReplyError> {
     if removals.is_empty() {
         return Ok(false);
     }
-    let is_shard = |layout: &Arc<Layout>| layout.shards.contains_key(&layout.myself) && !cx.session.has_final_writes();
+    let is_shard =
+        |layout: &Arc<Layout>| layout.shards.contains_key(&layout.myself) && !cx.session.is_from_primary_or_file();
     let Some(layout) = cx.engine().layout().filter(is_shard) else {
         return change_indexes(cx, |indexes| indexes.apply(removals)).map(|()| false);
     };

@@ -335,7 +335,7 @@ fn flush_databases(
     reserve_for_flush(cx, SlotId::all(), databases.clone())?;
     // Redis drops its indexes at the flush of any database. Cairn does the same if the flush comes from its
     // primary or from an imported file.
-    let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.has_final_writes();
+    let keeps_indexes = !databases.contains(&INDEXED_DB) && !cx.session.is_from_primary_or_file();
     let shares_indexes = !keeps_indexes && flush_indexes(cx)?;
     let flushed = cx.keyspace.flush(SlotId::all(), databases);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
@@ -388,7 +388,7 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// SWAPDB index1 index2
 pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if cx.is_cluster_mode() && !cx.session.has_final_writes() {
+    if cx.is_cluster_mode() && !cx.session.is_from_primary_or_file() {
         return Err(ReplyError::new("ERR SWAPDB is not allowed in cluster mode"));
     }
     let databases = cx.keyspace.shared_keyspace().database_count();

@@ -160,7 +160,7 @@ impl BatchRunner<'_> {
         // While a script is busy, clients do not queue for slots, because they get a BUSY error.
         if restrictions & restriction::SLOTS_RESERVED == 0
             || restrictions & restriction::BUSY_SCRIPT != 0
-            || session.waits_for_locks()
+            || session.cannot_be_delayed()
         {
             return None;
         }
@@ -214,7 +214,7 @@ impl BatchRunner<'_> {
     #[cold]
     pub fn delay_or_refuse(self, session: &Session, refusal: Refusal) -> NotRun {
         let is_cluster_up = || self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true);
-        let can_retry = !session.waits_for_locks();
+        let can_retry = !session.cannot_be_delayed();
         NotRun::Delayed(match refusal {
             Refusal::ClusterDown | Refusal::ReadOnlyReplica | Refusal::StaleReplica if session.is_standalone() => {
                 NO_PRIMARY
@@ -236,8 +236,10 @@ impl BatchRunner<'_> {
         let (command_count, now_ms) = (session.handle.commands_total.get(), clock::steady_ms());
         let begun = session.space_wait.get().filter(|wait| wait.command_count == command_count);
         let wait = begun.unwrap_or(SpaceWait { command_count, deadline_ms: now_ms + SPACE_WAIT_MS_MAX });
-        let may_wait =
-            is_full && !session.waits_for_locks() && now_ms < wait.deadline_ms && self.engine.persistence.frees_space();
+        let may_wait = is_full
+            && !session.cannot_be_delayed()
+            && now_ms < wait.deadline_ms
+            && self.engine.persistence.frees_space();
         session.space_wait.set(may_wait.then_some(wait));
         may_wait
     }
@@ -249,7 +251,7 @@ impl BatchRunner<'_> {
         const LOAD_WAIT_MS: u64 = 1000;
         let started_ms = self.engine.persistence.load_progress.started_ms.load(Ordering::Relaxed);
         // If the system clock jumps in either direction, the wait ends.
-        !session.waits_for_locks() && self.worker.now_ms.abs_diff(started_ms) < LOAD_WAIT_MS
+        !session.cannot_be_delayed() && self.worker.now_ms.abs_diff(started_ms) < LOAD_WAIT_MS
     }
 }
 

@@ -134,11 +134,11 @@ impl<'e> BatchRunner<'e> {
     {
         let (busy, command) = (self.engine.scripting.busy.busy_flag(), request.command);
         let mut lock_timeout = match &cx.session.slot_reservation {
-            None if cx.session.waits_for_locks() => LockTimeout::never(busy),
+            None if cx.session.cannot_be_delayed() => LockTimeout::never(busy),
             None => LockTimeout::for_slots(busy),
             Some(_) => LockTimeout::for_retry(busy),
         };
-        cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks();
+        cx.keyspace.slots.waits_for_locks = cx.session.cannot_be_delayed();
         // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.
         if shared_guard.is_none() && !command.has(ALLOW_BUSY) {
             *shared_guard = self.relock_shared();

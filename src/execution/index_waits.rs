@@ -28,7 +28,7 @@ pub(super) fn needs_unbuilt_index(worker: &Worker, session: &Session, request: R
         Some(waits) => waits(worker, args),
         None => command.has(RUNS_SCRIPT) && script_waits(worker, command, args),
     };
-    let can_wait = request.has_valid_arity() && !session.must_obey() && !session.waits_for_locks();
+    let can_wait = request.has_valid_arity() && !session.must_obey() && !session.cannot_be_delayed();
     can_wait
         && !session.needs_auth()
         && !request.is_for_queue(session)

@@ -37,7 +37,7 @@ impl Command {
 }
 
 fn cannot_run_again(session: &Session) -> bool {
-    session.has_final_writes() || session.waits_for_locks()
+    session.is_from_primary_or_file() || session.cannot_be_delayed()
 }
 
 /// Returns the locks for a request with [`FOLLOWS_LINKS`], unless the slots of its keys are enough.

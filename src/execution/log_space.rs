@@ -1,4 +1,4 @@
-//! Gets the log space for the effects of requests. Handlers know nothing about this space.
+//! Gets the log space for the effects of requests. Only flushes, MIGRATE and PFCOUNT reserve space themselves.
 //!
 //! 1. Before a write runs, [`reserve_for_request`] reserves what the size of its request suggests. If this fails,
 //!    nothing has changed. So the request can wait for a checkpoint, or get an error.
@@ -34,11 +34,12 @@ pub(super) fn reserve_for_effects(cx: &mut Cx<'_>) -> Result<(), JournalError> {
     if cx.keyspace.pending_effects.has_reserved(0) {
         return Ok(());
     }
-    match reserve(cx, cx.command, 0) {
-        // The changes stay. So the append must take the last free space, or let the log fail.
-        Err(refusal) if !cx.in_exec && !undo_command(cx, refusal) => Ok(()),
-        reserved => reserved,
+    let Err(refusal) = reserve(cx, cx.command, 0) else { return Ok(()) };
+    if cx.in_exec || undo_command(cx, refusal) {
+        return Err(refusal);
     }
+    // The changes stay. So the append must take the last free space, or let the log fail.
+    Ok(())
 }
 
 #[inline(always)]

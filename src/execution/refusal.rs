@@ -36,7 +36,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Returns true if a cluster client handles the reply itself: it asks again, or asks another node.
+    /// Returns true if the refusal concerns cluster slots. EXEC replies with such an error, and not with EXECABORT.
     pub fn is_about_slots(&self) -> bool {
         use Refusal::*;
         matches!(self, CrossSlot | SplitKeys | HandingOver | SlotNotServed | ClusterDown | ClusterDownForWrites)

@@ -56,14 +56,14 @@ impl<'e> BatchRunner<'e> {
     ) -> bool {
         let busy = self.engine.scripting.busy.busy_flag();
         loop {
-            if cx.session.waits_for_locks() {
+            if cx.session.cannot_be_delayed() {
                 // A thread that holds slots must not wait for others without a limit. After the timeout, all slots are
                 // unlocked and the loop tries again.
                 *lock_timeout = LockTimeout::for_slots(busy);
             }
             match cx.keyspace.slots.lock_several(&mut slots, || lock_timeout.keep_waiting()) {
                 Ok(()) => return true,
-                Err(_) if cx.session.waits_for_locks() && !busy.load(Ordering::Relaxed) => {}
+                Err(_) if cx.session.cannot_be_delayed() && !busy.load(Ordering::Relaxed) => {}
                 Err(slot) => {
                     cx.session.reserve_slots(&self.worker.engine).reserve_slots(slot, &slots);
                     return false;
@@ -116,7 +116,7 @@ impl<'e> BatchRunner<'e> {
         let (global_lock, busy) = (&self.engine.global_lock, self.engine.scripting.busy.busy_flag());
         let mut lock_timeout =
             match cx.session.slot_reservation.as_ref().and_then(|reservation| reservation.all_slots_ready()) {
-                _ if cx.session.waits_for_locks() => LockTimeout::never(busy),
+                _ if cx.session.cannot_be_delayed() => LockTimeout::never(busy),
                 None => LockTimeout::for_global_lock(busy),
                 Some(false) => return false,
                 // The long commands have ended. While this thread waits for the lock, no new batch can start. So this
@@ -130,7 +130,7 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.on_expired = OnExpired::Keep;
         }
         let is_outdated = conditions() != admitted_conditions || paused_access == Some(Access::MayWrite);
-        if is_outdated && !cx.session.waits_for_locks() {
+        if is_outdated && !cx.session.cannot_be_delayed() {
             // The role or the receivers of effects have changed since the admission, or a pause has begun. The request
             // must start again.
             *exclusive_guard = None;
@@ -160,7 +160,7 @@ impl<'e> BatchRunner<'e> {
         if self.engine.cluster.is_enabled() {
             if may_use_any_slot
                 && !cx.session.must_obey()
-                && !cx.session.waits_for_locks()
+                && !cx.session.cannot_be_delayed()
                 && self.engine.cluster.is_handing_over()
             {
                 return Err(NotRun::Delayed(HANDOVER));

@@ -44,3 +44,13 @@ impl Product {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_a_product_is_its_place_in_the_list() {
+        assert_eq!(Product::ALL.map(|product| product as usize), [0, 1, 2, 3, 4]);
+    }
+}

@@ -100,7 +100,7 @@ impl<S: Deref<Target: Storage>> PendingFile<S> {
     /// Makes the file durable under its current name.
     pub fn commit(&mut self) -> io::Result<()> {
         self.step(|file| file.sync())?;
-        self.storage.sync_directory()?;
+        self.storage.sync_directory().inspect_err(|_| self.has_failed = true)?;
         self.undo = Undo::Nothing;
         Ok(())
     }

@@ -124,7 +124,7 @@ impl SpaceAccount {
     }
 
     /// Claims space for an allocation. Drop the result when the file has the space. If the account refuses, the error
-    /// is `StorageFull`.
+    /// is `StorageFull`. `Write`, `Rest` and `Removal` claim twice `bytes`: for the journal and for the slot logs.
     pub fn claim(self: &Arc<Self>, purpose: Purpose, bytes: u64) -> io::Result<Claim> {
         self.add_claim(purpose, bytes, |totals| &mut totals.claimed_bytes)
     }

@@ -159,7 +159,7 @@ impl<'a> SortRequest<'a> {
 /// Fails if the client must not use patterns. A pattern can read any key, so the client needs access to all keys.
 fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str, pattern: &SortPattern<'_>) -> Result<(), ReplyError> {
     let denied = |reason| Err(ReplyError::Text(format!("ERR {option} option of SORT denied {reason}").into()));
-    if cx.is_cluster_mode() && !cx.session.has_final_writes() && !pattern.stays_in(SlotId::of_key(args[1])) {
+    if cx.is_cluster_mode() && !cx.session.is_from_primary_or_file() && !pattern.stays_in(SlotId::of_key(args[1])) {
         return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
     }
     if !may_read_all_keys(cx.session, cx.command, args) {

@@ -111,7 +111,8 @@ fn run(
 ) -> CommandResult {
     let (engine, readable) = (cx.engine(), AllowedKeys::of_call(cx.session, cx.command, args, READ));
     let writable = AllowedKeys::of_call(cx.session, cx.command, args, WRITE);
-    let planner = Planner { if_done, readable, writable, is_from_primary_or_file: cx.session.has_final_writes() };
+    let planner =
+        Planner { if_done, readable, writable, is_from_primary_or_file: cx.session.is_from_primary_or_file() };
     let layout = engine.layout().filter(|_| !planner.is_from_primary_or_file);
     if layout.as_ref().is_some_and(|layout| !layout.is_alone()) {
         return run_on_all_shards(cx, args, planner, make_plan);
@@ -199,7 +200,8 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// Returns the definition of FT.CREATE without its SKIPINITIALSCAN, if there is no key to skip. Such an index knows
 /// even after a restart that it may delete all its keys.
 fn without_needless_skipping(cx: &mut Cx<'_>, args: &[&[u8]]) -> Option<Definition> {
-    let has_all_keys = !cx.session.has_final_writes() && cx.engine().layout().is_none_or(|layout| layout.is_alone());
+    let has_all_keys =
+        !cx.session.is_from_primary_or_file() && cx.engine().layout().is_none_or(|layout| layout.is_alone());
     let definition = Definition::parse(args[2..].iter().map(|argument| argument.to_vec()).collect()).ok()?;
     (has_all_keys && definition.skips_old_keys() && !may_have_keys(cx, &definition))
         .then(|| definition.without_skipping())

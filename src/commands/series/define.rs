@@ -72,7 +72,7 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: WriteW
     for destination in &destinations {
         if cx.engine().may_link(key, destination) {
             cx.lock_linked_key(destination)?;
-        } else if !cx.session.has_final_writes() {
+        } else if !cx.session.is_from_primary_or_file() {
             return Err(NEEDS_HASH_TAG);
         }
     }

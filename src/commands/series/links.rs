@@ -116,7 +116,7 @@ impl Links {
 
 /// Fails if a linked key may be on the other node of a move.
 fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
-    let is_checked = cx.engine().cluster.is_enabled() && !cx.session.has_final_writes();
+    let is_checked = cx.engine().cluster.is_enabled() && !cx.session.is_from_primary_or_file();
     if is_checked && !cx.keyspace.exists(key) && moves_key_by_key(cx.engine(), key) {
         // After TRYAGAIN, a client would repeat the earlier writes of its transaction or script.
         return Err(if cx.in_exec { SPLIT_RULE_IN_TRANSACTION } else { SPLIT_RULE });
@@ -230,7 +230,7 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut of_source = Links::lock_valid(cx, source)?;
     // Redis drops a link earlier than Cairn, for example at a read. So a command from a primary or
     // from a file replaces the links that are in its way.
-    let replaces = cx.session.has_final_writes();
+    let replaces = cx.session.is_from_primary_or_file();
     if of_source.source.take().is_some() && !replaces {
         return Err(ReplyError::new("ERR TSDB: the source key already has a source rule"));
     }
@@ -256,7 +256,7 @@ pub fn delete_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let is_valid =
         find(cx, source)?.rule(destination).is_some() && linked_destination(cx, source, destination)?.is_some();
     // A primary with Redis can still have a rule whose destination is gone.
-    if !is_valid && !cx.session.has_final_writes() {
+    if !is_valid && !cx.session.is_from_primary_or_file() {
         return Err(ReplyError::new("ERR TSDB: compaction rule does not exist"));
     }
     Operation::RemoveRule(destination).run(cx, source)?;

@@ -67,7 +67,7 @@ fn parse_in(text: &[u8], range: RangeInclusive<u64>, errors: [&'static str; 2]) 
 
 /// Returns true if the write has succeeded before, in the log or on the primary. No limit may refuse it then.
 fn is_final(cx: &Cx<'_>) -> bool {
-    cx.keyspace.is_replay() || cx.session.has_final_writes()
+    cx.keyspace.is_replay() || cx.session.is_from_primary_or_file()
 }
 
 fn room<'a>(cx: &Cx<'a>) -> impl Fn(usize) -> bool + use<'a> {

@@ -54,21 +54,21 @@ impl Session {
         if let Origin::Move(import) = &self.origin { Some(import) } else { None }
     }
 
-    /// Returns true if the commands run without checks, because another server has already accepted them.
+    /// Returns true if another server has already accepted the commands. The table above shows the remaining checks.
     #[inline]
     pub fn must_obey(&self) -> bool {
         matches!(self.origin, Origin::Primary { .. } | Origin::File { .. } | Origin::Move(_))
     }
 
-    /// Returns true if the commands come from a file or from the primary. Unlike a move, these cannot be called off.
+    /// Returns true if the commands come from a file or from the primary. Unlike a move, these cannot be cancelled.
     #[inline]
-    pub fn has_final_writes(&self) -> bool {
+    pub fn is_from_primary_or_file(&self) -> bool {
         matches!(self.origin, Origin::Primary { .. } | Origin::File { .. })
     }
 
-    /// Returns true if commands wait for locks without a time limit, because nobody would send them again.
+    /// Returns true if the server cannot delay a request and run it again later. It then waits for locks without a limit.
     #[inline]
-    pub fn waits_for_locks(&self) -> bool {
+    pub fn cannot_be_delayed(&self) -> bool {
         match self.origin {
             Origin::Client | Origin::Primary { .. } | Origin::Move(_) => false,
             #[cfg(test)]

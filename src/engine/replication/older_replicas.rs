@@ -253,7 +253,7 @@ impl Engine {
     /// Closing the link would be worse: the replica could take over without the later writes.
     #[inline]
     pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
-        let may_refuse = self.is_avoided(feature) && !session.has_final_writes();
+        let may_refuse = self.is_avoided(feature) && !session.is_from_primary_or_file();
         if may_refuse { self.replication.replicas.older.refuse_if_online(feature) } else { Ok(()) }
     }
 

@@ -3,8 +3,8 @@
 //! | client | what it does |
 //! |---|---|
 //! | [`World::call`], [`World::send`] | sends any command of a scenario |
-//! | the *trail* | appends a mark to a key of each primary, ten times a second. So the marks show which writes a machine has |
-//! | the *registers* | read and write one key in each shard. The history of each key must be linearizable |
+//! | the *trail* | appends a mark to a key of each primary, in up to 16 slots, ten times a second. So the marks show which writes a machine has |
+//! | the *registers* | read and write one key in each of up to 5 shards. The history of each key must be linearizable |
 //!
 //! A request for a register goes to each machine that owns its slot, also to a replaced primary. It follows ASK. After
 //! an error, or without a reply, its result is unknown.

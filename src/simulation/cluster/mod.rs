@@ -1,6 +1,6 @@
 //! Runs whole clusters of real servers in virtual time. Each node has the real cluster state, replication, keys and log.
 //!
-//! After each event, these rules are checked (`checks`):
+//! `checks` tests these rules during each run:
 //! - Two nodes never accept writes for one slot at the same time. The exceptions are a slot that has just moved, and
 //!   two cases with different epochs: a forced failover, and a majority that includes a replaced primary.
 //! - A replica never becomes the primary if it has no data of its shard or has stopped following, unless this is forced.

@@ -36,7 +36,7 @@ const TOO_LATE: ReplyError = ReplyError::new("TRYAGAIN A shard got the change to
 /// Fails unless the caller may read all keys, because a coordinator sends the queries of all its users.
 /// A change can add a temporary index, so its caller must also be allowed to write all keys.
 fn check_caller(cx: &Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if !cx.engine().cluster.is_enabled() && !cx.session.has_final_writes() {
+    if !cx.engine().cluster.is_enabled() && !cx.session.is_from_primary_or_file() {
         Err(ReplyError::new("ERR This instance has cluster support disabled"))
     } else if AllowedKeys::of_call(cx.session, cx.command, args, READ).is_some() {
         Err(ReplyError::new("NOPERM This user may not read all keys"))
@@ -102,7 +102,7 @@ fn merge(cx: &mut Cx<'_>, args: &[&[u8]], definitions: &Definitions) -> CommandR
     for live in cx.engine().indexes.all().iter() {
         if let Some((ballot, last_id)) = live.announced_expiry()
             && newer.version(&ItemName::Index(live.name.clone())) == Some(ballot)
-            && !cx.session.has_final_writes()
+            && !cx.session.is_from_primary_or_file()
         {
             purged.extend(prepare_removal(cx, args, (&live.name, Keys::Expire), last_id)?);
         }
