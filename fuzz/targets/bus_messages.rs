@@ -37,7 +37,7 @@ fn complete_message(input: &[u8], sender: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns a heartbeat with one extension of `replica-acks`. Each input byte below 4 becomes the id of a known node.
+/// Returns a heartbeat with one extension of `replica-acks` or of groups. Each input byte below 4 becomes the id of a known node.
 fn in_sync_heartbeat(input: &[u8], sender: &[u8]) -> Vec<u8> {
     let input = [input, &[0; 3]].concat();
     let id_or_byte = |byte: &u8| if *byte < 4 { vec![b'1' + byte % 3; 40] } else { vec![*byte] };
@@ -49,7 +49,7 @@ fn in_sync_heartbeat(input: &[u8], sender: &[u8]) -> Vec<u8> {
     (bytes[9], bytes[13], bytes[2215], bytes[2222], bytes[2253]) = (1, input[0] % 2, 1, input[1], 4);
     bytes[2216..2222].copy_from_slice(b"cairnL");
     bytes.extend((data.len() as u32 + 8).to_be_bytes());
-    bytes.extend([0xCA, [6, 7, 8, 0x20][usize::from(input[2] % 4)], 0, 0]);
+    bytes.extend([0xCA, [6, 7, 8, 0x20, 0x21, 0x22][usize::from(input[2] % 6)], 0, 0]);
     [bytes, data].concat()
 }
 

@@ -9,7 +9,7 @@
 pub mod barrier;
 pub mod client;
 pub mod connection;
-mod forwarding;
+pub mod forwarding;
 pub mod links;
 pub mod listener;
 pub mod replication;

@@ -361,7 +361,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners]>, acceptor
         if new.cluster_enabled && old.tls_port != new.tls_port && bus_port(old) != bus_port(new) {
             return Err(because("tls-port", "The port of the bus follows from it. Set cluster-port, and start again."));
         }
-        let prepared_listeners = prepare_listeners(&*listeners, old, new)
+        let prepared_listeners = prepare_listeners(&listeners, old, new)
             .and_then(|prepared| {
                 apply_to_process(old, new, reserve, &oom_score, &title).map(|()| prepared).inspect_err(|_| {
                     // Undo the steps before the one that failed. If this fails, too, the client still gets only the

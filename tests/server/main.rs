@@ -30,6 +30,7 @@ mod failover;
 mod fairness;
 mod full_disk;
 mod generic;
+mod groups;
 mod held_syncs;
 mod idle;
 mod introspection;

@@ -194,6 +194,7 @@ impl<'a> ClientFilter<'a> {
     }
 
     /// Skips connections that were killed but are not closed yet. With the filter ID, the result has the order of its ids.
+    /// A client of `standalone-port` finds only other such clients, and so no links between the nodes.
     pub fn find(&self, cx: &Cx<'_>) -> Vec<Arc<ClientHandle>> {
         let (clients, own_id) = (&cx.engine().clients, cx.session.handle.id);
         let mut found = match self.conditions.iter().find(|(name, _)| name == "ID") {
@@ -201,7 +202,8 @@ impl<'a> ClientFilter<'a> {
             _ => clients.all(),
         };
         found.retain(|client| {
-            let is_skipped = client.is_killed() || self.skips_self && client.id == own_id;
+            let is_hidden = cx.session.is_standalone() && !client.has_flag(flag::STANDALONE);
+            let is_skipped = is_hidden || client.is_killed() || self.skips_self && client.id == own_id;
             let mut others = self.conditions.iter().filter(|(name, _)| name != "ID");
             !is_skipped && others.all(|(name, condition)| condition.is_met(client, own_id) != name.starts_with("NOT-"))
         });

@@ -18,6 +18,7 @@ use crate::base::{clock, memory};
 use crate::commands::replication::visible_replicas;
 use crate::config::choices::{Choice, Supervised};
 use crate::config::modules::{BUILT_IN, Module};
+use crate::engine::clients::flag;
 use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::execution::admission::Admission;
@@ -227,12 +228,15 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
 fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     let engine = cx.engine();
     let (mut input_bytes_max, mut output_bytes_max, census) = (0, 0, engine.clients.census(clock::steady_ms()));
+    let mut standalone_count = 0;
     engine.clients.for_each(|client| {
+        standalone_count += usize::from(client.has_flag(flag::STANDALONE) && !client.kind().is_link());
         input_bytes_max = input_bytes_max.max(client.query_buffer_bytes.load(Ordering::Relaxed));
         output_bytes_max = output_bytes_max.max(client.output_bytes.load(Ordering::Relaxed));
     });
     text.heading("Clients");
-    text.field("connected_clients", engine.clients.count().saturating_sub(engine.replication.replicas.count()));
+    let count = engine.clients.count().saturating_sub(engine.replication.replicas.count());
+    text.field("connected_clients", if cx.session.is_standalone() { standalone_count } else { count });
     text.field("cluster_connections", engine.bus_link_count());
     text.field("maxclients", cx.config().maxclients);
     text.field("client_recent_max_input_buffer", input_bytes_max);

@@ -36,7 +36,7 @@ impl LinkOutput {
     }
 }
 
-pub struct IncomingLink {
+pub(in crate::net) struct IncomingLink {
     output: Arc<Mutex<LinkOutput>>,
     channels: HashMap<u64, Arc<RemoteSocket>, foldhash::fast::FixedState>,
     /// The value of `clock::steady_ms` at the last input.

@@ -21,7 +21,8 @@ mod incoming;
 mod outgoing;
 
 pub use frame::{Frame, Opening, Progress, Standing};
-pub use incoming::{IncomingLink, RemoteSocket};
+pub(super) use incoming::IncomingLink;
+pub use incoming::RemoteSocket;
 pub use outgoing::{Channel, ChannelEnd, OutgoingLinks};
 
 pub const WINDOW_BYTES: usize = 256 << 10;

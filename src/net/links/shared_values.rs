@@ -48,8 +48,8 @@ async fn apply_and_store(engine: Arc<Engine>) {
     let (shared, mut stored_bytes) = (&engine.cluster.shared, None);
     loop {
         let change = shared.changed.notified();
-        let (count, is_stored) = (shared.read().change_count, shared.read().stored_count);
-        if count == is_stored {
+        let count = shared.read().change_count;
+        if count == shared.read().stored_count {
             change.await;
             continue;
         }

@@ -145,9 +145,11 @@ impl World {
     /// Then the old and the new primaries can each form a majority.
     fn counts_replaced_voter(&self, id: MachineId, rival: MachineId) -> bool {
         let replaced = self.checks.rivals.iter().filter_map(|(one, other)| self.with_older_epoch(*one, *other));
-        replaced.filter(|old| *old != id && *old != rival).map(|old| self.id_of(old)).any(|old| {
-            self.read(id, |state| state.find(&old).is_some_and(|key| state.node(key).has_slots())) == Some(true)
-        })
+        let counts = |state: &ClusterState, old: &NodeId| {
+            state.voter_set().current.ids().is_empty() && state.find(old).is_some_and(|key| state.node(key).has_slots())
+        };
+        let mut others = replaced.filter(|old| *old != id && *old != rival).map(|old| self.id_of(old));
+        others.any(|old| self.read(id, |state| counts(state, &old)) == Some(true))
     }
 
     /// Returns true if an operator has just moved the slot. CLUSTER SETSLOT asks no majority. So if the old owner fails
@@ -244,6 +246,12 @@ impl World {
             "{id} takes over before the node timeout and loses {} writes at {now_ms}",
             lost_ms.len()
         );
+    }
+
+    /// Returns the listed voters, if all processes agree on them, and no change runs.
+    pub fn agreed_voters(&self) -> Option<Vec<NodeId>> {
+        let sets: Vec<_> = self.ids().filter_map(|id| self.read(id, |state| state.voter_set().clone())).collect();
+        sets.iter().all(|set| *set == sets[0] && set.next.is_none()).then(|| sets[0].current.ids().to_vec())
     }
 
     /// Returns the owners of all slots, if all processes agree on them and serve clients. Reads only [`sample_slots`].

@@ -71,6 +71,9 @@ impl World {
             world.ids().all(|id| world.is_synced(id) && world.read(id, replica_count) == Some(primaries * replicas))
                 && world.agreed_owners().is_ok()
         });
+        if primaries < 3 && primaries * (replicas + 1) >= 3 && self.ids().all(|id| self.machines[id].valkey.is_none()) {
+            self.run_until(10_000, |world| world.agreed_voters().is_some_and(|voters| voters.len() >= 3));
+        }
     }
 
     // ---- moving slots -------------------------------------------------------------------------------------------

@@ -11,26 +11,37 @@ pub struct Node {
     pub server: Server,
     pub directory: DataDirectory,
     bus_port: String,
+    /// 0 unless the node is part of a group.
+    pub standalone_port: u16,
+    pub sentinel_port: u16,
     /// The program of the next start.
     pub program: Program,
     /// Further arguments of the server.
-    arguments: Vec<String>,
+    pub arguments: Vec<String>,
 }
 
 impl Node {
-    fn start(kind: char, arguments: &[&str]) -> Node {
+    /// Starts a node that is in no cluster. See [`start_cluster`] for `kind`.
+    pub fn start(kind: char, arguments: &[&str]) -> Node {
         let program = match kind {
-            'c' => Program::Cairn,
+            'c' | 'g' | 'w' => Program::Cairn,
             'o' => Program::OldCairn,
             'r' => Program::Redis,
             '8' => Program::Redis8,
             'v' => Program::Valkey,
             _ => panic!("no program has the letter {kind}"),
         };
+        let [standalone_port, sentinel_port] = [(); 2].map(|()| if "gw".contains(kind) { free_port() } else { 0 });
+        let own = match kind {
+            'g' => format!("--standalone-port {standalone_port} --sentinel-port {sentinel_port}"),
+            'w' => format!("--standalone-port {standalone_port} --sentinel-port {sentinel_port} --cluster-witness yes"),
+            _ => String::new(),
+        };
+        let arguments: Vec<&str> = own.split_whitespace().chain(arguments.iter().copied()).collect();
         let (directory, bus_port) = (DataDirectory::new(), free_port().to_string());
-        let server = Node::start_server(&directory, &bus_port, program, arguments);
+        let server = Node::start_server(&directory, &bus_port, program, &arguments);
         let arguments = arguments.iter().map(|argument| argument.to_string()).collect();
-        Node { server, directory, bus_port, program, arguments }
+        Node { server, directory, bus_port, standalone_port, sentinel_port, program, arguments }
     }
 
     fn start_server(directory: &DataDirectory, bus_port: &str, program: Program, arguments: &[&str]) -> Server {
@@ -48,6 +59,11 @@ impl Node {
         self.server.client().run(line)
     }
 
+    /// Connects to its `standalone-port`.
+    pub fn standalone(&self) -> Client {
+        Client::connect(("127.0.0.1", self.standalone_port)).expect("connect to standalone-port")
+    }
+
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.server.port())
     }
@@ -60,6 +76,14 @@ impl Node {
         self.run("ROLE").items()[0].text() == "master"
     }
 
+    /// Returns the ids of the listed voters. Returns none during a change.
+    pub fn voters(&self) -> Vec<String> {
+        let reply = self.run("CLUSTER INFO");
+        let list = reply.text().lines().find_map(|line| line.strip_prefix("cluster_voters:"));
+        let list = list.filter(|list| *list != "primaries" && !reply.text().contains("cluster_next_voters"));
+        list.into_iter().flat_map(|list| list.split('+')).map(str::to_owned).collect()
+    }
+
     pub fn is_ok(&self) -> bool {
         // A node that loads its data may reply LOADING.
         let reply = self.run("CLUSTER INFO");
@@ -70,7 +94,8 @@ impl Node {
 }
 
 /// Starts a cluster. `kinds` has a letter for each node: `c` for Cairn, `o` for its old release, `r` for Redis 7, `8` for
-/// Redis 8 and `v` for Valkey. The first `primaries` nodes are primaries, and the others their replicas, in turn.
+/// Redis 8, `v` for Valkey, `g` for Cairn with the ports of a group, and `w` for such a node that is a witness. The first
+/// `primaries` nodes are primaries, and the others their replicas, in turn.
 pub fn start_cluster(kinds: &str, primaries: usize) -> Vec<Node> {
     start_cluster_with(kinds, primaries, &[])
 }
@@ -107,14 +132,21 @@ fn form_cluster(nodes: Vec<Node>, primaries: usize, first_host: &str) -> Vec<Nod
             text.lines().count() == nodes.len() && !text.contains("handshake")
         })
     });
-    for at in primaries..nodes.len() {
+    let has_data = |node: &Node| !node.arguments.iter().any(|word| word == "--cluster-witness");
+    for at in (primaries..nodes.len()).filter(|at| has_data(&nodes[*at])) {
         let primary = nodes[(at - primaries) % primaries].id();
         assert_eq!(nodes[at].run(&format!("CLUSTER REPLICATE {primary}")), Reply::ok());
     }
     wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
     wait_within(SILENT_TIMEOUT, "all replicas are linked", || {
-        nodes[primaries..].iter().all(|node| node.run("INFO replication").text().contains("master_link_status:up"))
+        let mut replicas = nodes[primaries..].iter().filter(|node| has_data(node));
+        replicas.all(|node| node.run("INFO replication").text().contains("master_link_status:up"))
     });
+    if primaries < 3 && nodes.len() >= 3 && nodes.iter().all(|node| node.program == Program::Cairn) {
+        wait_until("the voters are chosen", || {
+            nodes.iter().all(|node| node.voters().len() == (nodes.len().min(5) - 1) / 2 * 2 + 1)
+        });
+    }
     nodes
 }
 

@@ -29,6 +29,8 @@ pub const NODES_FILE: &str = "\
     connected 0-100 [7->-2222222222222222222222222222222222222222]\n\
     2222222222222222222222222222222222222222 ::1:7000@17000,,nodename=two master,fail - 0 0 4 disconnected 200\n\
     vars currentEpoch 4 lastVoteEpoch 0 primarySince 5 shardRemovedAt 6 inShardSince 2 shardCreatedAt 2 \
+    voters 1:1111111111111111111111111111111111111111,0,2,primaries,\
+    1111111111111111111111111111111111111111+2222222222222222222222222222222222222222 \
     slotMove 3333333333333333333333333333333333333333,export,2222222222222222222222222222222222222222,3,10-19,30-30\n";
 pub const BACKUP_MANIFEST: &str = r#"{"format":1,"time_ms":5,"parts":[
     {"file":"dump-0.rdb","node":"one.example:7000","slots":[[0,9],[20,16383]],"keys":2,"bytes":100,"sha256":"0123"},

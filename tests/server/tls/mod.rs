@@ -3,6 +3,7 @@
 mod certificates;
 mod chains;
 mod endings;
+mod groups;
 mod links;
 mod tool;
 mod web;

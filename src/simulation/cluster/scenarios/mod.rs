@@ -12,6 +12,7 @@ mod slot_moves;
 mod stray_keys;
 mod takeovers;
 mod valkey;
+mod voters;
 
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;

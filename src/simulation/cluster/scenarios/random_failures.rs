@@ -167,7 +167,7 @@ pub fn log_fault(world: &World, fault: &str) {
 }
 
 fn run_seed(seed: u64) {
-    let (primaries, replicas) = [(3, 1), (3, 2), (5, 1), (3, 0), (4, 1)][seed as usize % 5];
+    let (primaries, replicas) = [(3, 1), (3, 2), (5, 1), (3, 0), (4, 1), (1, 2), (2, 2)][seed as usize % 7];
     let timeout_ms = if seed.is_multiple_of(2) { 15_000 } else { 2000 };
     let mut world = World::new(seed, primaries * (replicas + 1), &config(timeout_ms));
     world.create_cluster(primaries, replicas);

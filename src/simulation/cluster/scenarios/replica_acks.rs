@@ -78,7 +78,7 @@ fn run_until_vote(world: &mut World, limit_ms: u64) {
 // ---- random faults --------------------------------------------------------------------------------------------------
 
 /// Returns true if this machine may lose its data: another machine of its shard then still has each acknowledged write.
-fn may_lose_writes(world: &World, id: MachineId, shards: usize) -> bool {
+pub fn may_lose_writes(world: &World, id: MachineId, shards: usize) -> bool {
     let others = (id % shards..world.machines.len()).step_by(shards).filter(|other| *other != id);
     let is_lost = |other: &MachineId| {
         let machine = &world.machines[*other];
@@ -87,7 +87,7 @@ fn may_lose_writes(world: &World, id: MachineId, shards: usize) -> bool {
     others.filter(is_lost).count() < world.machines[id].config.replica_acks as usize
 }
 
-fn random_fault(world: &mut World, shards: usize) -> String {
+pub fn random_fault(world: &mut World, shards: usize) -> String {
     let count = world.machines.len();
     let mut id = world.rng.below(count as u64) as MachineId;
     if world.rng.below(4) > 0 {
@@ -185,7 +185,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
     format!("{id} {fault}")
 }
 
-fn start_all(world: &mut World) {
+pub fn start_all(world: &mut World) {
     for id in world.ids() {
         if !world.runs(id) { world.start(id) } else { world.resume(id) }
     }
@@ -221,7 +221,7 @@ fn run_seed(seed: u64) {
 }
 
 /// Runs for a random time. The run often ends during an election, or just after it.
-fn run_until_next_fault(world: &mut World) {
+pub fn run_until_next_fault(world: &mut World) {
     let limit_ms = match world.rng.below(4) {
         0 => 1000,
         1 => 2 * TIMEOUT_MS,
@@ -234,7 +234,7 @@ fn run_until_next_fault(world: &mut World) {
     world.run(pause_ms);
 }
 
-fn heal(world: &mut World) {
+pub fn heal(world: &mut World) {
     world.repair_network();
     world.network.latencies_ms.clear();
     for id in world.ids() {

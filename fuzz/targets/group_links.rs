@@ -1,0 +1,69 @@
+//! Fuzz target: what the nodes of a group send each other and store: frames, sessions, and the file of shared values.
+//!
+//! For every input:
+//! - Nothing panics.
+//! - If a parser accepts the input, it reads the same values from what the server writes.
+#![no_main]
+
+use std::sync::{Arc, LazyLock};
+
+use cairn::base::hash::KeyHasher;
+use cairn::config::{Config, LiveConfig};
+use cairn::engine::clients::ClientHandle;
+use cairn::engine::{Engine, Session};
+use cairn::execution::{CommandLookup, registry, session_state};
+use cairn::net::forwarding::Frame;
+use cairn::persistence::shared_file;
+use cairn::resp::encode_command;
+use libfuzzer_sys::fuzz_target;
+
+const SHARED_FILE: &[u8] = include_bytes!("../../tests/fixtures/shared-v1");
+const STATE_WORDS: [&str; 8] = ["user", "db", "names", "tracking", "multi", "queued", "watch", "resp3"];
+
+static SERVER: LazyLock<(Engine, CommandLookup)> = LazyLock::new(|| {
+    let config = LiveConfig::new(Config::default(), None);
+    (Engine::new(config, 1, registry::count(), KeyHasher::from_entropy()), CommandLookup::with_default_names())
+});
+
+fn read_frames(mut input: &[u8]) {
+    while let Ok(Some((channel, frame))) = Frame::read(&mut input) {
+        let mut bytes = Vec::new();
+        frame.write(channel, &mut bytes);
+        assert_eq!(Frame::read(&mut &bytes[..]), Ok(Some((channel, frame))));
+    }
+}
+
+/// Each line of the input becomes an array. Its first byte selects the first word.
+fn restore_session(input: &[u8]) {
+    let array = |line: &[u8]| {
+        let (first, rest) = line.split_first()?;
+        let first = STATE_WORDS[usize::from(*first) % STATE_WORDS.len()].as_bytes();
+        Some(encode_command(
+            &std::iter::once(first).chain(rest.split(|byte| *byte == b' ').skip(1)).collect::<Vec<_>>(),
+        ))
+    };
+    let (engine, lookup) = &*SERVER;
+    let restored = |state: &[u8]| {
+        let (mut session, mut captured) =
+            (Session::new(Arc::new(ClientHandle::placeholder()), &engine.users), Vec::new());
+        let is_valid = session_state::restore(state, &mut session, engine, lookup, &mut Vec::new()).is_some();
+        session_state::capture(&session, &mut captured);
+        session_state::release(&mut session, engine);
+        is_valid.then_some(captured)
+    };
+    if let Some(state) = restored(&input.split(|byte| *byte == b'\n').filter_map(array).collect::<Vec<_>>().concat()) {
+        assert_eq!(restored(&state), Some(state));
+    }
+}
+
+fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
+    let [position, removed, input @ ..] = data else { return };
+    read_frames(input);
+    restore_session(input);
+    let (before, rest) = SHARED_FILE.split_at(SHARED_FILE.len() * usize::from(*position) / 255);
+    let file = [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat();
+    if let Some(shared) = shared_file::decode(&file, Default::default()) {
+        let again = shared_file::decode(&shared_file::encode(&shared), Default::default()).expect("its own file");
+        assert!(again.values.all().eq(shared.values.all()));
+    }
+});
