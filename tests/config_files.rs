@@ -55,6 +55,8 @@ fn the_files_for_a_cache_and_a_cluster_node_load() {
     let node = load_file(&in_repository("config/cluster-node.conf")).config;
     assert!(node.cluster_enabled && node.appendonly);
     assert_eq!((node.port, node.databases), (7000, 1));
+    let member = load_file(&in_repository("config/group-node.conf")).config;
+    assert_eq!((member.standalone_port, member.databases), (6379, 16));
 }
 
 #[test]

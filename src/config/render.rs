@@ -188,7 +188,7 @@ pub fn render_directives_page() -> String {
          | `replica-acks`, `replica-acks-timeout` | Only Cairn has them: see [replication.md](replication.md). |\n\
          | `cluster-databases`, `cluster-slot-stats-enabled` | As in Valkey. Redis 7.2 does not have them. |\n\
          | `notify-keyspace-events` | For `A` together with `n`, `o` or `c`, CONFIG GET also shows these letters. Redis shows `A`. |\n\
-         | `sentinel` | Cairn has no Sentinel mode. |\n\
+         | `sentinel` | Use a [group](failover.md) with `sentinel-port`. |\n\
          | `dbfilename` | CONFIG SET refuses a name that no file can have, such as an empty name. |\n\
          | `cluster-announce-ip` | A value that a message of the cluster bus cannot hold is an error. |\n\
          | `cluster-announce-human-nodename` | CONFIG SET refuses spaces, commas and control characters. In a file, \
