@@ -3,6 +3,7 @@
 //! If the disk is full, the replica must have much free space. Otherwise its disk would soon be full, too, and the shard
 //! would have one working copy less.
 
+use super::heartbeat::TICK_MS;
 use super::message::cairn_flag;
 use super::state::ClusterState;
 
@@ -24,12 +25,16 @@ pub enum Disk {
 impl ClusterState {
     /// Called at each tick.
     pub(super) fn check_disk(&mut self) {
-        let (disk, now_ms) = (self.environment.disk, self.environment.now_ms);
+        let disk = self.environment.disk;
         self.node_mut(self.myself).profile.has_little_space = disk != Disk::Roomy;
-        if matches!(disk, Disk::Roomy | Disk::Scarce) || !self.myself().has_slots() || self.manual_failover.is_running()
-        {
-            self.unwritable_since_ms = None;
-        } else if now_ms >= *self.unwritable_since_ms.get_or_insert(now_ms) + WAIT_MS
+        self.unwritable_ms = match disk {
+            _ if !self.myself().has_slots() || self.manual_failover.is_running() => 0,
+            Disk::Roomy => 0,
+            // Each checkpoint may free a little space, which the next writes use up.
+            Disk::Scarce => self.unwritable_ms,
+            Disk::Full | Disk::Failed => self.unwritable_ms + TICK_MS,
+        };
+        if self.unwritable_ms >= WAIT_MS
             && let Some(replica) = self.best_candidate(|node| {
                 node.has_announced(cairn_flag::VOTER_LISTS) && (disk == Disk::Failed || !node.profile.has_little_space)
             })

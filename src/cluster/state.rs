@@ -99,8 +99,8 @@ pub struct ClusterState {
     pub(super) shard_count: usize,
     pub(super) voting: Voting,
     pub(super) voter_change: VoterChange,
-    /// Time from which this primary has been unable to write its log.
-    pub(super) unwritable_since_ms: Option<u64>,
+    /// Time for which this primary has been unable to write its log, since its disk had room.
+    pub(super) unwritable_ms: u64,
     /// False if no node is suspected. Then gossip need not search for suspected nodes.
     pub(super) has_suspects: bool,
     /// True if a failed primary has slots.
@@ -182,7 +182,7 @@ impl ClusterState {
             shard_count: 0,
             voting: Voting::default(),
             voter_change: VoterChange::default(),
-            unwritable_since_ms: None,
+            unwritable_ms: 0,
             has_suspects: false,
             has_failed_owners: false,
             health_deadline_ms: u64::MAX,

@@ -8,7 +8,7 @@ use crate::config::find_directive;
 use crate::engine::Session;
 use crate::engine::clients::ClientHandle;
 use crate::engine::clients::origin::Origin;
-use crate::engine::clients::session::{BlockedOn, ReplyMode};
+use crate::engine::clients::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::cluster::shared::{SharedGoal, SharedWait};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::{Executor, RequestBatch};
@@ -16,7 +16,7 @@ use crate::resp::ReplyWriter;
 use crate::types::peer::Product;
 
 /// Ends a command that has changed these values. On `standalone-port`, they become the values of all nodes, and the reply
-/// waits for this. In a transaction, it does not wait.
+/// waits for this. It does not wait in a transaction, or if the command closes the connection.
 pub(super) fn reply_when_shared(
     cx: &mut Cx<'_>,
     names: impl IntoIterator<Item = Name>,
@@ -24,7 +24,8 @@ pub(super) fn reply_when_shared(
 ) -> CommandResult {
     let mut names = names.into_iter().peekable();
     let ticket = (cx.session.is_standalone() && names.peek().is_some()).then(|| cx.engine().share(names));
-    match ticket.filter(|_| !cx.denies_blocking() && cx.session.reply_mode == ReplyMode::On) {
+    let can_wait = !cx.denies_blocking() && cx.session.close_mode == CloseMode::KeepOpen;
+    match ticket.filter(|_| can_wait && cx.session.reply_mode == ReplyMode::On) {
         Some(ticket) => {
             let mut reply = Vec::new();
             write_reply(&mut ReplyWriter::new(&mut reply, cx.session.protocol));

@@ -13,7 +13,7 @@ use crate::atomic_moves::{RANGE, last_move, wait_for_end};
 use crate::backup::{backup, moment, restore};
 use crate::replication::wait_for_link;
 use crate::support::{
-    Client, DataDirectory, Random, Reply, Server, check, encode_command, extra_workers, free_port, start_cluster,
+    Client, DataDirectory, Node, Random, Reply, Server, check, encode_command, extra_workers, free_port, start_cluster,
     wait_until,
 };
 use crate::tool::Directory;
@@ -274,6 +274,21 @@ fn a_flush_frees_a_disk_that_another_program_fills_again_and_again() {
         disk.fill_up_to(0);
     }
     assert_flush_frees_space(&mut client);
+}
+
+#[test]
+fn a_primary_with_a_full_disk_hands_over() {
+    let Some(disk) = small_disk("a_primary_with_a_full_disk_hands_over", IMAGE_BYTES) else { return };
+    let nodes = [Node::start('g', &["--dir", disk.path("").to_str().expect("UTF-8")]), Node::start('g', &[])];
+    assert!(crate::cluster_tool::run(&["create", &nodes.each_ref().map(Node::address).join(",")]).status.success());
+    let mut client = nodes[0].standalone();
+    check(&mut client, "SET first 1");
+    disk.fill_up_to(0);
+    wait_until("the replica takes over", || {
+        client.command(&["SET", "large", &"v".repeat(1 << 20)]);
+        nodes[1].is_primary()
+    });
+    check(&mut client, "INCR first => :2");
 }
 
 #[test]

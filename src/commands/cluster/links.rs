@@ -3,6 +3,7 @@
 use super::{error, read};
 use crate::base::number::parse_u64;
 use crate::cluster::shared::Entry;
+use crate::engine::clients::flag;
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::shared::{SharedGoal, SharedWait};
 use crate::execution::context::{CommandResult, Cx};
@@ -30,6 +31,7 @@ pub fn share(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (triples, []) = args[5..].as_chunks() else { return Err(ReplyError::Syntax) };
     let entries: Vec<Entry> =
         triples.iter().copied().map(Entry::from_words).collect::<Option<_>>().ok_or(ReplyError::Syntax)?;
+    cx.session.handle.set_flag(flag::NO_EVICT, true);
     let wait = cx.engine().cluster.shared.update(|shared| {
         let known = shared.values.since(if run == shared.run { sequence } else { 0 });
         let words: Vec<Vec<u8>> = known.flat_map(Entry::words).collect();

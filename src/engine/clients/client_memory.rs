@@ -15,11 +15,9 @@ impl Clients {
     /// Updates the share of a client in the sum of all buffers.
     #[inline]
     pub fn update_memory_usage(&self, client: &ClientHandle) {
-        let bytes = if client.kind().is_link() || client.is_killed() || client.has_flag(flag::NO_EVICT) {
-            0
-        } else {
-            client.memory_bytes()
-        };
+        // A forwarded client counts on the primary.
+        let is_spared = client.kind().is_link() || client.has_flag(flag::NO_EVICT | flag::NODE | flag::FORWARDED);
+        let bytes = if is_spared || client.is_killed() { 0 } else { client.memory_bytes() };
         if client.counted_bytes.load(Ordering::Relaxed) != bytes {
             self.set_counted_bytes(client, bytes);
         }

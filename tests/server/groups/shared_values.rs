@@ -70,6 +70,13 @@ fn only_a_changed_line_of_the_configuration_is_a_new_change() {
 }
 
 #[test]
+fn a_change_that_closes_connections_spares_the_replies_and_the_nodes() {
+    let nodes = start_group("ggg", &[]);
+    check(&mut nodes[1].standalone(), "ACL SETUSER app on +acl >secret\nAUTH app secret\nACL DELUSER app => :1");
+    check(&mut nodes[1].standalone(), "CLIENT NO-EVICT ON\nCONFIG SET maxmemory-clients 1\nCONFIG SET hz 20 => +OK");
+}
+
+#[test]
 fn check_names_the_differences_between_nodes() {
     let nodes = start_group("ggg", &[]);
     let found = || text(&run(&["check", &nodes[0].address()]));
