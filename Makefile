@@ -51,7 +51,7 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
-    tls-clients groups cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
+    tls-clients groups cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
     series-oracle sketch-clients guide-clients kubernetes-tests container-tests
 
@@ -289,6 +289,10 @@ bench-details: build ## Measure stalls, replication and clusters, which takes ov
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS) --details
+
+bench-groups: build ## Compare a group with Sentinel and twemproxy, which takes about 6 minutes
+	@tests/setup.sh bench
+	python3 benches/groups.py $(SERVER)
 
 clean: ## Remove the files of builds and tests, but not ./data
 	cargo clean

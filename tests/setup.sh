@@ -23,6 +23,9 @@ pkg-config --exists openssl 2>/dev/null || packages+=(libssl-dev)
 if [[ $purpose == bench ]]; then
     need redis-server redis-server
     need python3 python3
+    need setpriv util-linux
+    [[ -x /usr/sbin/nutcracker ]] || need nutcracker nutcracker # twemproxy
+    python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv) # for redis-py
 fi
 if [[ $purpose == bench-indexes ]]; then
     [[ -d /usr/share/wordnet ]] || packages+=(wordnet-base)
