@@ -78,7 +78,7 @@ fn a_running_cairn_moves_into_a_group_with_replica_acks() {
 }
 
 #[test]
-fn newer_peers_move_in() {
+fn redis_8_and_valkey_move_in() {
     [Program::Redis8, Program::Valkey].into_iter().for_each(|program| move_server(program, "0"));
 }
 

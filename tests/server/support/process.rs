@@ -246,6 +246,8 @@ impl Server {
             match self.try_client().and_then(|mut client| client.try_command(&["PING"])) {
                 Some(Reply::Status(text)) if text == b"PONG" => return,
                 Some(Reply::Error(text)) if text.starts_with(b"LOADING") => {}
+                // A node of a group starts with the password of its group.
+                Some(Reply::Error(text)) if text.starts_with(b"NOAUTH") => return,
                 Some(reply) => panic!("PING => {reply:?}"),
                 None => {}
             }
