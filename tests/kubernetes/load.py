@@ -16,8 +16,8 @@ WRITERS = 3
 KEYS_PER_CHECK = 500
 
 
-def connect(host, password, tls):
-    connection = cairn_harness.Client(PORT, host=host, timeout_s=8, connect_timeout_s=1, tls=tls, decodes=True)
+def connect(host, password, tls, port=PORT):
+    connection = cairn_harness.Client(port, host=host, timeout_s=8, connect_timeout_s=1, tls=tls, decodes=True)
     if password:
         connection.run("AUTH", password)
     return connection

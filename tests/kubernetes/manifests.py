@@ -9,6 +9,7 @@ from release import CHART, make_namespace, options
 
 SECRET = {"auth.secret": "auth"}
 CLUSTER = SECRET | {"cluster.enabled": True}
+GROUP = SECRET | {"group.enabled": True}
 EVERYTHING = CLUSTER | {
     "image.repository": "registry.example/cairn", "image.tag": "1", "image.pullSecrets": ["pull"], "auth.key": "1",
     "tls.secret": "tls", "tls.authClients": True, "cluster.shards": 11, "cluster.replicas": 2,
@@ -22,6 +23,8 @@ REFUSED = [
     ("cairn", {}, "Set auth.secret"),
     ("cairn", CLUSTER | {"cluster.shards": 2}, "shards"),
     ("cairn", CLUSTER | {"cluster.shard": 4}, "shard"),
+    ("cairn", GROUP | {"group.replicas": 1}, "replicas"),
+    ("cairn", GROUP | CLUSTER, "only one of"),
     ("cairn", SECRET | {"config": ["appendonly"]}, "config"),
     ("cairn", SECRET | {"metrics.podMonitor.enabled": True}, "needs metrics.secret"),
     ("x" * 41, SECRET, "shorter name"),
@@ -46,7 +49,8 @@ def manifests(_kubelet):
     assert f'appVersion: "{version}"' in Path(CHART, "Chart.yaml").read_text(), "Chart.yaml has another appVersion"
     make_namespace("manifests")
     smallest = CLUSTER | {"cluster.replicas": 0, "cluster.joinSchedule": ""}
-    accepted = [("cairn", SECRET), ("cairn", smallest), ("x" * 40, EVERYTHING)]
+    accepted = [("cairn", SECRET), ("cairn", smallest), ("x" * 40, EVERYTHING), ("cairn", GROUP),
+                ("x" * 40, EVERYTHING | GROUP | {"cluster.enabled": False, "group.replicas": 10})]
     for name, values in accepted:
         run("helm", "lint", "--strict", CHART, *options(values))
         text = run("helm", "template", "-n", "manifests", name, CHART, *options(values))

@@ -6,7 +6,7 @@ import time
 from contextlib import contextmanager
 
 from control_plane import run, wait_until
-from load import Client, Load
+from load import PORT, Client, Load
 
 CHART = "packaging/helm/cairn"
 # Neither Kubernetes nor the server may split or expand this text.
@@ -29,6 +29,9 @@ def options(values):
 
 class Release:
     """The release has the name `cairn`."""
+
+    # The port for `cairn cluster`.
+    node_port = PORT
 
     def __init__(self, kubelet, namespace, password=PASSWORD):
         self.kubelet, self.api, self.namespace, self.password = kubelet, kubelet.api, namespace, password
@@ -95,10 +98,10 @@ class Release:
 
     def check_cluster(self, shards, replicas):
         def tool(command):
-            words = ["cairn", "cluster", command, "--json", "127.0.0.1:6379", *self.tool_options]
+            words = ["cairn", "cluster", command, "--json", f"127.0.0.1:{self.node_port}", *self.tool_options]
             return json.loads(self.kubelet.running("cairn-0-0").execute(*words))
         wait_until("the cluster has no problem", lambda: not tool("check")["problems"])
-        pods = {f"{pod['status']['podIP']}:6379": pod for pod in self.servers().values()}
+        pods = {f"{pod['status']['podIP']}:{self.node_port}": pod for pod in self.servers().values()}
         nodes = tool("status")["nodes"]
         assert sorted(node["address"] for node in nodes) == sorted(pods), nodes
         primaries = [node for node in nodes if node["role"] == "primary"]

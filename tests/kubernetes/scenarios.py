@@ -136,7 +136,7 @@ def restarts(kubelet):
     with release.step("rolling upgrade", 3, 1), release.replacing_all_pods():
         release.upgrade({"image.tag": "next"})
     with release.step("eviction of two primaries", 3, 1):
-        evict_two_primaries(release)
+        evict_two(release, *release.primaries()[:2])
     with release.step("a primary loses its volume", 3, 1):
         name = release.primaries()[0]
         release.kubectl("delete", "pvc", f"data-{name}", "--wait=false")
@@ -203,12 +203,11 @@ def keep_down(release, name):
     wait_until("the pod has ended", lambda: not old.is_alive())
 
 
-def evict_two_primaries(release):
+def evict_two(release, first, second):
     def evict(name):
         body = f'{{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {{"name": "{name}"}}}}'
         path = f"/api/v1/namespaces/{release.namespace}/pods/{name}/eviction"
         return run("kubectl", "create", "--raw", path, "-f", "-", text=body)
-    first, second, _ = release.primaries()
     wait_until("the budget allows an eviction", lambda: evict(first))
     assert_fails("disruption budget", evict, second)
     wait_until("the budget allows the next eviction", lambda: evict(second))

@@ -22,8 +22,16 @@ tls:
   # Whether clients need a certificate, too.
   authClients: false
 
+# One primary with replicas that fails over by itself. Clients need no cluster mode.
+# A group also uses the values under `cluster`, except for `enabled`, `shards` and `replicas`.
+group:
+  # An upgrade cannot change this.
+  enabled: false
+  # At least 2, because a failover needs two of three pods.
+  replicas: 2
+
 cluster:
-  # false means one server. An upgrade cannot change this.
+  # Without this and group.enabled, the chart runs one server. An upgrade cannot change this.
   enabled: false
   # Change only one of these two numbers in each upgrade.
   shards: 3

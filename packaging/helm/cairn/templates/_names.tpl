@@ -12,9 +12,41 @@
 {{ include "cairn.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* "single", "group" or "cluster". With --reuse-values, a release of an earlier chart has no `group`. */}}
+{{- define "cairn.mode" -}}
+{{- if and (.Values.group).enabled .Values.cluster.enabled -}}
+{{- fail "Set only one of group.enabled and cluster.enabled." -}}
+{{- end -}}
+{{ if (.Values.group).enabled }}group{{ else if .Values.cluster.enabled }}cluster{{ else }}single{{ end }}
+{{- end }}
+
+{{/* Not empty for a group. */}}
+{{- define "cairn.isGroup" -}}
+{{ if eq (include "cairn.mode" .) "group" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the pods form a cluster. A group is a cluster with one shard. */}}
+{{- define "cairn.isCluster" -}}
+{{ if ne (include "cairn.mode" .) "single" }}true{{ end }}
+{{- end }}
+
+{{- define "cairn.shards" -}}
+{{ if include "cairn.isGroup" . }}1{{ else }}{{ int .Values.cluster.shards }}{{ end }}
+{{- end }}
+
+{{/* Number of replicas of each primary. */}}
+{{- define "cairn.replicas" -}}
+{{ if include "cairn.isGroup" . }}{{ .Values.group.replicas | default 2 | int }}{{ else }}{{ int .Values.cluster.replicas }}{{ end }}
+{{- end }}
+
+{{/* The port for the other nodes and for `cairn cluster`. In a group, 6379 is the standalone-port. */}}
+{{- define "cairn.nodePort" -}}
+{{ if include "cairn.isGroup" . }}7000{{ else }}6379{{ end }}
+{{- end }}
+
 {{/* The key in the ConfigMap of layout.yaml. */}}
 {{- define "cairn.layoutKey" -}}
-shards-{{ int .Values.cluster.shards }}-replicas-{{ int .Values.cluster.replicas }}
+shards-{{ include "cairn.shards" . }}-replicas-{{ include "cairn.replicas" . }}
 {{- end }}
 
 {{/* Not empty if the image is that of a release whose `cairn cluster shrink` lacks the options of the hook. */}}

@@ -86,10 +86,10 @@ template:
           - --cert=/tls/tls.crt
           - --key=/tls/tls.key
           {{- end }}
-          {{- range $shard := until (int .Values.cluster.shards) }}
+          {{- range $shard := until (include "cairn.shards" . | int) }}
           {{- $pods := list }}
-          {{- range $pod := until (int (add1 $root.Values.cluster.replicas)) }}
-          {{- $pods = append $pods (printf "%s-%d-%d.%s:6379" (include "cairn.name" $root) $shard $pod (include "cairn.domain" $root)) }}
+          {{- range $pod := until (include "cairn.replicas" $root | add1 | int) }}
+          {{- $pods = append $pods (printf "%s-%d-%d.%s:%s" (include "cairn.name" $root) $shard $pod (include "cairn.domain" $root) (include "cairn.nodePort" $root)) }}
           {{- end }}
           - {{ join "," $pods | quote }}
           {{- end }}

@@ -17,7 +17,7 @@
 {{- end }}
 {{- if .Values.tls.secret }}
 - --port 0
-- --tls-port 6379
+- --tls-port {{ include "cairn.nodePort" . }}
 - --tls-cert-file /tls/tls.crt
 - --tls-key-file /tls/tls.key
 - --tls-ca-cert-file /tls/ca.crt
@@ -26,9 +26,21 @@
 - --tls-replication yes
 - --tls-cluster yes
 {{- end }}
-{{- if .Values.cluster.enabled }}
+{{- if include "cairn.isGroup" . }}
+{{- if .Values.tls.secret }}
+- --standalone-tls-port 6379
+- --sentinel-tls-port 26379
+{{- else }}
+- --port {{ include "cairn.nodePort" . }}
+- --standalone-port 6379
+- --sentinel-port 26379
+{{- end }}
+{{- else if .Values.cluster.enabled }}
+{{- /* The nodes of a group need no masterauth. They log in with their own keys, also while the password changes. */}}
 - --masterauth
 - $(REDISCLI_AUTH)
+{{- end }}
+{{- if include "cairn.isCluster" . }}
 - --cluster-enabled yes
 - --cluster-announce-ip $(POD_IP)
 {{- /* With the names, nodes and clients find a pod that has a new address. */}}

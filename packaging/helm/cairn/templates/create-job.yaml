@@ -1,4 +1,4 @@
-{{- if .Values.cluster.enabled }}
+{{- if include "cairn.isCluster" . }}
 {{- $spec := include "cairn.job" (dict "root" . "command" "create" "timeoutFactor" 10) }}
 # Joins new pods, and gives new shards their slots.
 # It is no hook of Helm: `helm install --wait` would run a hook only when the pods are ready, and they need this Job for that.

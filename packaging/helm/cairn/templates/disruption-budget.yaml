@@ -1,4 +1,4 @@
-{{- if .Values.cluster.enabled }}
+{{- if include "cairn.isCluster" . }}
 # One budget for all shards, because an election needs a majority of the primaries.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -12,5 +12,5 @@ spec:
     matchLabels: {{- include "cairn.serverLabels" . | nindent 6 }}
     # A failed upgrade can leave the pods of an emptied shard. They are never ready, and must not block evictions.
     matchExpressions:
-      - { key: cairn/shard, operator: In, values: {{ until (int .Values.cluster.shards) | toStrings | toJson }} }
+      - { key: cairn/shard, operator: In, values: {{ until (include "cairn.shards" . | int) | toStrings | toJson }} }
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if and .Values.cluster.enabled .Values.cluster.joinSchedule }}
+{{- if and (include "cairn.isCluster" .) .Values.cluster.joinSchedule }}
 # Joins pods that have lost their volumes, and finishes the work of a failed Job. It leaves a complete cluster as it is.
 apiVersion: batch/v1
 kind: CronJob

@@ -1,4 +1,4 @@
-{{- if .Values.cluster.enabled }}
+{{- if include "cairn.isCluster" . }}
 {{- /* Argo CD keeps only one of two objects with the same name. It renders without a connection, so each lookup is empty. */}}
 {{- $isHelm := lookup "apps/v1" "StatefulSet" .Release.Namespace "" | empty | not }}
 {{- range $isHook := $isHelm | ternary (list false true) (list false) }}

@@ -10,4 +10,4 @@ metadata:
     argocd.argoproj.io/sync-wave: "-1"
 immutable: true
 data:
-  mode: {{ .Values.cluster.enabled | ternary "cluster" "single" }}
+  mode: {{ include "cairn.mode" . }}

@@ -9,6 +9,9 @@ spec:
   selector: {{- include "cairn.serverLabels" . | nindent 4 }}
   ports:
     - { name: redis, port: 6379, targetPort: redis }
+    {{- if include "cairn.isGroup" . }}
+    - { name: sentinel, port: 26379, targetPort: sentinel }
+    {{- end }}
 ---
 # Gives each pod a name. The nodes need the names before they are ready.
 apiVersion: v1
@@ -24,3 +27,7 @@ spec:
   ports:
     - { name: redis, port: 6379, targetPort: redis }
     - { name: metrics, port: 9121, targetPort: metrics }
+    {{- if include "cairn.isGroup" . }}
+    - { name: sentinel, port: 26379, targetPort: sentinel }
+    - { name: node, port: {{ include "cairn.nodePort" . }}, targetPort: node }
+    {{- end }}

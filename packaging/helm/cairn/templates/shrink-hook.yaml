@@ -1,4 +1,4 @@
-{{- if .Values.cluster.enabled }}
+{{- if include "cairn.isCluster" . }}
 {{- $options := list "--before-restart" }}
 {{- /* Argo CD renders each sync as an install, and also runs this hook before the first one. The Secrets may come later. */}}
 {{- if .Release.IsInstall }}

@@ -1,11 +1,19 @@
 {{- /* One StatefulSet for a single server, or one for each shard. Any pod of a shard can be its primary. */ -}}
-{{- $isCluster := .Values.cluster.enabled }}
+{{- $isCluster := include "cairn.isCluster" . | empty | not }}
+{{- $isGroup := include "cairn.isGroup" . | empty | not }}
+{{- $replicas := include "cairn.replicas" . | int }}
+{{- /* A group and a cluster have StatefulSets with the same name, so only the ConfigMap tells them apart. */}}
+{{- $wasGroup := lookup "v1" "ConfigMap" .Release.Namespace (print (include "cairn.name" .) "-mode") | dig "data" "mode" "" | eq "group" }}
+{{- $isInstalled := lookup "v1" "Service" .Release.Namespace (include "cairn.name" .) }}
+{{- if and .Release.IsUpgrade $isInstalled (ne $isGroup $wasGroup) }}
+{{- fail (printf "This release has group.enabled=%t, and an upgrade cannot change that. Pass your values again, or use --reuse-values." $wasGroup) }}
+{{- end }}
 {{- /* An upgrade to the other mode would delete all pods, and serve empty volumes. */}}
 {{- $other := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "cairn.name" .) ($isCluster | ternary "" "-0")) }}
 {{- if and .Release.IsUpgrade (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" $other) .Release.Name) }}
 {{- fail (printf "This release has cluster.enabled=%t, and an upgrade cannot change that. Pass your values again, or use --reuse-values." (not $isCluster)) }}
 {{- end }}
-{{- range $shard := until ($isCluster | ternary (int .Values.cluster.shards) 1) }}
+{{- range $shard := until ($isCluster | ternary (include "cairn.shards" . | int) 1) }}
 {{- with $ }}
 {{- $labels := include "cairn.serverLabels" . }}
 {{- if $isCluster }}
@@ -20,7 +28,7 @@ metadata:
   labels: {{- include "cairn.labels" . | nindent 4 }}
 spec:
   serviceName: {{ include "cairn.name" . }}-pods
-  replicas: {{ $isCluster | ternary (add1 .Values.cluster.replicas) 1 }}
+  replicas: {{ $isCluster | ternary (add1 $replicas) 1 }}
   # A node of a cluster is ready only when the others run, so no pod may wait for another.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int .Values.minReadySeconds }}
@@ -63,8 +71,12 @@ spec:
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: metrics, containerPort: 9121 }
+            {{- if $isGroup }}
+            - { name: sentinel, containerPort: 26379 }
+            - { name: node, containerPort: {{ include "cairn.nodePort" . }} }
+            {{- end }}
             {{- if $isCluster }}
-            - { name: bus, containerPort: 16379 }
+            - { name: bus, containerPort: {{ include "cairn.nodePort" . | add 10000 }} }
             {{- end }}
           # /healthz also answers while the server loads its data, so a long start needs no startup probe.
           livenessProbe:
@@ -77,7 +89,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-            {{- if and $isCluster (gt (int .Values.cluster.replicas) 0) (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version) }}
+            {{- if and $isCluster (gt $replicas 0) (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version) }}
             # Before Kubernetes 1.34, a Parallel StatefulSet ignores minReadySeconds. So the probe must pass for this long.
             successThreshold: {{ div (add1 .Values.minReadySeconds) 2 | add1 }}
             {{- end }}
