@@ -169,6 +169,7 @@ EXPECTATIONS = (
                 "            cluster-databases unixsocketgroup mptcp repl-mptcp rdma-rx-size rdma-completion-vector\n"
                 "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n"
                 "            metrics-port metrics-bind maxmemory-default-percent\n"
+                "            standalone-port standalone-tls-port sentinel-port sentinel-tls-port cluster-witness\n"
                 "            preload-file backupdirname forkless-infrastructure-enabled\n"
                 "            search-multi-text-slop search-workers-priority-bias-threshold search-threads\n"
                 "            search-io-threads search-no-gc search-gc-scan-size search-bg-index-sleep-gap\n"
