@@ -34,7 +34,7 @@ FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
-LONG_suites := tls-suite replication-suite cluster-suite
+LONG_suites := tls-suite replication-suite cluster-suite group-suite
 LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients web-tests
 LONG_cluster := cluster-acks groups cluster-moves cluster-clients
 LONG_kubernetes := kubernetes-tests
@@ -53,7 +53,7 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients groups cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients guide-clients kubernetes-tests container-tests
+    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -122,6 +122,10 @@ compat: test-build ## Run the test suite of Redis with cairn-server in place of 
 cluster-suite: test-build ## Run the cluster tests of Redis's suite, which take 20 minutes
 	$(STAGE) "The cluster tests of Redis's suite"
 	redis-tests/run --server $(TEST_SERVER) --cluster
+
+group-suite: test-build ## Run the test suite of Redis through the standalone-port of a replica
+	$(STAGE) 'The test suite of Redis through a replica of a group'
+	redis-tests/run --server $(TEST_SERVER) --group
 
 tls-suite: test-build ## Run the test suite of Redis with TLS on all connections
 	@tests/setup.sh tls

@@ -14,6 +14,9 @@ suite itself skips are not counted, for example those with the tags `large-memor
 The suite is that of Redis {version}, but Cairn behaves like later versions. If the suite of 8.8 expects another result of a test, this
 result is expected here, too. Some tests are adapted for other reasons. All of them are listed below, and in
 `redis-tests/expectations.py`.
+
+`make group-suite` runs the same tests through the `standalone-port` of a replica in a [group](failover.md). It leaves out the units that
+start their own cluster or failover, and 26 tests of one process. `redis-tests/group-skip.txt` has their reasons.
 """
 
 
