@@ -54,6 +54,12 @@ proc start_single_server args {{
     set ::next_is_single 1
     try {{uplevel 1 [list start_server {{*}}$args]}} finally {{set ::next_is_single 0}}
 }}
+# A primary with replicas in a cluster asks them for acknowledgements at any time.
+rename read_from_replication_stream read_any_stream_command
+proc read_from_replication_stream stream {{
+    while {{[set command [read_any_stream_command $stream]] eq {{replconf GETACK *}}}} {{}}
+    return $command
+}}
 rename spawn_server spawn_single_server
 proc spawn_server {{config out errors words}} {{
     if {{$::next_is_single}} {{

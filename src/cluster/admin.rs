@@ -228,9 +228,11 @@ impl ClusterState {
         self.slot_history.shard_removed_ms = 0;
         self.forgotten.clear();
         self.in_sync_sets.clear();
+        // A voter that forgets its promises must return as a new node.
+        let was_listed = self.voting.set.lists(&self.myself().id);
         (self.voting, self.voter_change) = Default::default();
         self.leave_shard();
-        if is_hard {
+        if is_hard || was_listed {
             (self.current_epoch, self.last_vote_epoch) = (0, 0);
             self.node_mut(self.myself).config_epoch = 0;
             let id = NodeId::random(&mut self.rng);

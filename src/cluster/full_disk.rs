@@ -36,7 +36,7 @@ impl ClusterState {
         };
         if self.unwritable_ms >= WAIT_MS
             && let Some(replica) = self.best_candidate(|node| {
-                node.has_announced(cairn_flag::VOTER_LISTS) && (disk == Disk::Failed || !node.profile.has_little_space)
+                node.has_announced(cairn_flag::GROUPS) && (disk == Disk::Failed || !node.profile.has_little_space)
             })
         {
             tracing::warn!("This primary cannot write its log. It hands over to {}.", self.node(replica).id);

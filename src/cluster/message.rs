@@ -38,7 +38,7 @@ pub mod cairn_flag {
     /// A majority has confirmed the in-sync set of the sender.
     pub const SET_CONFIRMED: u8 = 16;
     /// The sender follows a stored list of voters. See `voters`.
-    pub const VOTER_LISTS: u8 = 64;
+    pub const GROUPS: u8 = 64;
     /// The sender is a replica that cannot take over now.
     pub const DECLINES_TAKEOVER: u8 = 128;
 }

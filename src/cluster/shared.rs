@@ -23,7 +23,7 @@ pub struct Name(pub Vec<u8>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The first primary has shared the values of its configuration file.
-    Founded,
+    FirstValues,
     /// SCRIPT FLUSH. It removes the scripts with a lower version.
     ScriptFlush,
     /// The hash of the key of the node with this id.
@@ -33,16 +33,19 @@ pub enum Kind {
     Setting,
     /// The rules of a user. A removed user has no value.
     User,
+    /// ACL SAVE. Each node writes its ACL file when it gets a new version.
+    UserSave,
 }
 
 /// The order of these words is the order in which values are applied.
-const KINDS: [(Kind, &str); 6] = [
+const KINDS: [(Kind, &str); 7] = [
     (Kind::ScriptFlush, "flush"),
-    (Kind::Founded, "founded"),
+    (Kind::FirstValues, "founded"),
     (Kind::NodeKey, "node"),
     (Kind::Script, "script"),
     (Kind::Setting, "setting"),
     (Kind::User, "user"),
+    (Kind::UserSave, "usersave"),
 ];
 
 impl Name {
@@ -54,6 +57,11 @@ impl Name {
     /// Returns `None` for an unknown kind.
     pub fn parts(&self) -> Option<(Kind, &[u8])> {
         KINDS.iter().find_map(|(kind, word)| Some((*kind, self.0.strip_prefix(word.as_bytes())?.strip_prefix(b":")?)))
+    }
+
+    /// Returns true if the name stands for a command, which each node runs once.
+    pub fn is_event(&self) -> bool {
+        self.is(Kind::ScriptFlush) || self.is(Kind::UserSave)
     }
 
     pub fn is(&self, kind: Kind) -> bool {
@@ -136,7 +144,12 @@ impl SharedValues {
 
     /// Returns the entry that counts on this node.
     pub fn get(&self, name: &Name) -> Option<&Entry> {
-        self.pending.iter().map(|(entry, _)| entry).find(|entry| entry.name == *name).or_else(|| self.agreed(name))
+        self.pending
+            .iter()
+            .rev()
+            .map(|(entry, _)| entry)
+            .find(|entry| entry.name == *name)
+            .or_else(|| self.agreed(name))
     }
 
     /// Returns the entry with the highest version.
@@ -157,7 +170,7 @@ impl SharedValues {
     /// Records a change on this node.
     pub fn change(&mut self, name: Name, value: Value) {
         let is_flush = name.is(Kind::ScriptFlush);
-        self.pending.retain(|(entry, _)| entry.name != name && !(is_flush && entry.name.is(Kind::Script)));
+        self.pending.retain(|(entry, _)| !(is_flush && entry.name.is(Kind::Script)));
         self.tickets += 1;
         self.pending.push((Entry { name, version: None, value }, self.tickets));
     }
@@ -243,11 +256,11 @@ mod tests {
     #[test]
     fn a_change_during_the_round_stays_pending() {
         let (mut values, id) = (SharedValues::default(), NodeId::random(&mut Rng::from_seed(1)));
-        let [first, second] = ["first", "second"].map(|name| Name::new(Kind::Setting, name));
-        values.change(first.clone(), None);
+        let (name, later) = (Name::new(Kind::User, "app"), Some(b"on"[..].into()));
+        values.change(name.clone(), None);
         let ticket = values.ticket();
-        values.change(second.clone(), None);
+        values.change(name.clone(), later.clone());
         values.order(ticket, id);
-        assert_eq!([first, second].map(|name| values.agreed(&name).is_some()), [true, false]);
+        assert_eq!([values.agreed(&name), values.get(&name)].map(|entry| entry.unwrap().value.clone()), [None, later]);
     }
 }

@@ -530,7 +530,7 @@ impl ClusterState {
             (cairn_flag::DECLINES_TAKEOVER, self.declines_takeover()),
             (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
         ];
-        let fixed = cairn_flag::ALWAYS | cairn_flag::VOTER_LISTS;
+        let fixed = cairn_flag::ALWAYS | cairn_flag::GROUPS;
         flags.iter().filter(|(_, is_set)| *is_set).fold(fixed, |flags, (bit, _)| flags | bit)
     }
 }

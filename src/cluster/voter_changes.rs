@@ -15,11 +15,8 @@ use super::admin::AdminResult;
 use super::message::{HeartbeatKind, StoredVoting, cairn_flag};
 use super::node::{Node, NodeKey, flag};
 use super::state::{Changes, ClusterState};
-use super::voters::{Ballot, LISTED_MAX, VoterSet, Voters, VotersVersion};
+use super::voters::{Ballot, LISTED_MAX, LISTED_MIN, SHARDS_MIN, VoterSet, Voters, VotersVersion};
 
-const LISTED_MIN: usize = 3;
-/// From this number of shards on, the primaries vote.
-const SHARDS_MIN: usize = 3;
 /// Time after which a voter that does not work is replaced, unless three node timeouts are longer.
 const ABSENT_MS_MIN: u64 = 30_000;
 /// Pause of a leader after another leader has ended its attempt.
@@ -37,8 +34,8 @@ pub(super) struct VoterChange {
 impl ClusterState {
     /// Reads what a heartbeat says about the voters. The caller must first read its in-sync sets and open votes.
     pub(super) fn read_voting(&mut self, sender: NodeKey, received: Option<&StoredVoting>) {
-        let Some(StoredVoting { voting, is_stored }) = received else { return };
         let node = self.node_mut(sender);
+        let Some(StoredVoting { voting, is_stored }) = received else { return node.stored_voting = Default::default() };
         if *is_stored {
             node.stored_voting = (voting.set.version, voting.promised);
         }
@@ -152,10 +149,10 @@ impl ClusterState {
     // ---- the choice of the voters -------------------------------------------------------------------------------
 
     fn follows_lists(&self, node: &Node) -> bool {
-        node.has(flag::MYSELF) || node.has_announced(cairn_flag::VOTER_LISTS)
+        node.has(flag::MYSELF) || node.has_announced(cairn_flag::GROUPS)
     }
 
-    fn is_reachable(&self, node: &Node) -> bool {
+    pub fn is_reachable(&self, node: &Node) -> bool {
         node.has(flag::MYSELF) || node.works() && node.is_connected && node.product.is_some()
     }
 

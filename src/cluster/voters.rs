@@ -13,7 +13,11 @@ use super::node::{Node, NodeKey};
 use super::node_id::NodeId;
 use super::state::ClusterState;
 
-pub(super) const LISTED_MAX: usize = 5;
+/// Two voters have no majority after the loss of one.
+pub const LISTED_MIN: usize = 3;
+pub const LISTED_MAX: usize = 5;
+/// From this number of shards on, the primaries vote.
+pub const SHARDS_MIN: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Voters {

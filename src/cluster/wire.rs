@@ -691,8 +691,17 @@ mod tests {
     #[test]
     fn every_body_survives_a_round_trip() {
         let moves = 4 * (8 + 40 + 40 + 8 + 8 + 2048) + 4 * 56;
-        let expected_bytes =
-            [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 * 3 + 8 * 2 + 56 + moves, 2296, 2270, 2256, 2256, 4352, 2256];
+        let (voting, profile) = (152, 32);
+        let expected_bytes = [
+            2256,
+            2256 + 208 + 32 + 16 + 56 * 2 + 48 * 3 + 8 * 2 + 56 + moves + voting + profile,
+            2296,
+            2270,
+            2256,
+            2256,
+            4352,
+            2256,
+        ];
         for (body, expected) in bodies().into_iter().zip(expected_bytes) {
             let message = message(body);
             let bytes = encode(&message);

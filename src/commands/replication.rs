@@ -270,7 +270,9 @@ fn replicaof_error(error: ReplicaofError) -> ReplyError {
 
 /// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]: hands over to a replica in the background.
 pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if cx.config().cluster_enabled {
+    if cx.session.is_standalone() {
+        return Err(ReplyError::new("ERR Send CLUSTER FAILOVER to the port of a replica instead"));
+    } else if cx.config().cluster_enabled {
         return Err(ReplyError::new("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."));
     }
     let engine = cx.engine();

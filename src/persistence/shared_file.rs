@@ -14,8 +14,9 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::acl::password;
+use crate::acl::user::DEFAULT_NAME;
 use crate::base::random;
-use crate::cluster::shared::{Entry, Kind, Name};
+use crate::cluster::shared::{Entry, Kind, Name, Value};
 use crate::config::{Config, find_directive};
 use crate::engine::cluster::shared::{Lines, Shared};
 use crate::log::disk::Disk;
@@ -26,6 +27,8 @@ use crate::resp::write_command;
 const SIGNATURE: &[u8] = b"cairn-shared";
 const FORMAT: &[u8] = b"1";
 const KEY_BYTES: usize = 32;
+/// The rules of a default user that no line restricts.
+const OPEN_RULES: [&str; 6] = ["on", "sanitize-payload", "~*", "&*", "alldbs", "+@all"];
 
 fn path(config: &Config) -> PathBuf {
     let mut path = config.cluster_config_file.as_path().as_os_str().to_owned();
@@ -69,20 +72,44 @@ pub fn decode(bytes: &[u8], file_lines: Lines) -> Option<Shared> {
         }
     }
     let names: BTreeSet<Name> = old_lines.keys().chain(shared.file_lines.keys()).cloned().collect();
-    for name in names {
-        let line = shared.file_lines.get(&name);
-        let hash = password::hash(line.map_or(&[], |line| line));
-        let is_old = line.is_some() && old_lines.get(&name) == Some(&hash.as_bytes());
-        let value = line.cloned().or_else(|| default_of(&name)).map(Into::into);
-        let is_known = shared.values.get(&name).is_some_and(|entry| entry.value == value);
-        // A node that has left its cluster takes no change into the next one.
-        if !is_old && !is_known && written_lines.get(&name) != Some(&hash.as_bytes()) && shared.values.digest() != 0 {
-            tracing::info!("The configuration has a new line for {}. All nodes get it.", name.0.escape_ascii());
+    let hash_of = |line: Option<&Vec<u8>>| password::hash(line.map_or(&[], |line| line));
+    let is_edited = |name: &Name, line: Option<&Vec<u8>>| {
+        let (hash, old) = (hash_of(line), old_lines.get(name));
+        let is_old = if line.is_some() { old == Some(&hash.as_bytes()) } else { old.is_none() };
+        !is_old && written_lines.get(name) != Some(&hash.as_bytes())
+    };
+    let password_name = Name::new(Kind::Setting, "requirepass");
+    let has_new_password = is_edited(&password_name, shared.file_lines.get(&password_name));
+    // After CLUSTER RESET the digest is 0. Edited lines then stay local.
+    for name in names.into_iter().filter(|_| shared.values.digest() != 0).collect::<Vec<_>>() {
+        let (line, known) = (shared.file_lines.get(&name), shared.values.get(&name).map(|entry| &entry.value));
+        let value: Value = match (line, known) {
+            (Some(line), Some(Some(rules))) if has_new_password && name == Name::new(Kind::User, DEFAULT_NAME) => {
+                Some(with_passwords_of(line, rules).into())
+            }
+            _ => line.cloned().or_else(|| default_of(&name)).map(Into::into),
+        };
+        if is_edited(&name, line) && known != Some(&value) {
+            tracing::info!("The configuration has changed for the {}. All nodes get this change.", describe(&name));
             shared.change(name, value);
         }
     }
-    shared.unapplied = shared.values.all().map(|entry| entry.name.clone()).collect();
+    shared.unapplied = shared.values.all().map(|entry| entry.name.clone()).filter(|name| !name.is_event()).collect();
     Some(shared)
+}
+
+fn describe(name: &Name) -> String {
+    name.0.escape_ascii().to_string().replacen(':', " ", 1)
+}
+
+/// Returns the rules of the default user after `requirepass` has changed. If the configuration does not restrict this user
+/// in `line`, it keeps its `known` rights, as with CONFIG SET.
+fn with_passwords_of(line: &[u8], known: &[u8]) -> Vec<u8> {
+    let is_password = |word: &&[u8]| word.starts_with(b"#") || *word == b"nopass";
+    let [line, known] = [line, known].map(|rules| rules.split(|byte| *byte == b' '));
+    let is_open = line.clone().all(|word| is_password(&word) || OPEN_RULES.iter().any(|rule| rule.as_bytes() == word));
+    let rights = if is_open { known } else { line.clone() };
+    rights.filter(|word| !is_password(word)).chain(line.filter(is_password)).collect::<Vec<_>>().join(&b' ')
 }
 
 fn default_of(name: &Name) -> Option<Vec<u8>> {
@@ -96,7 +123,7 @@ fn new(file_lines: Lines) -> Shared {
 
 pub fn load(config: &Config, file_lines: Lines) -> Result<Shared, String> {
     let path = path(config);
-    let advice = "If the other nodes of the cluster work, remove the file";
+    let advice = "If the other nodes work, put their present password into the configuration, and remove the file";
     match std::fs::read(&path) {
         Ok(bytes) => decode(&bytes, file_lines).ok_or_else(|| format!("{} is damaged. {advice}", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(new(file_lines)),

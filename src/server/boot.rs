@@ -433,7 +433,7 @@ fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
 /// Returns a command that tests the connection to this server.
 fn example_command(config: &Config) -> String {
     let mut command = "redis-cli".to_owned();
-    let port = config.any_port();
+    let port = if config.standalone_port > 0 { config.standalone_port } else { config.any_port() };
     if port == 0 {
         command += &format!(" -s {}", config.unixsocket);
     } else {
@@ -444,7 +444,7 @@ fn example_command(config: &Config) -> String {
         if port != Config::default().port {
             command += &format!(" -p {port}");
         }
-        if config.port == 0 {
+        if config.port == 0 && config.standalone_port == 0 {
             command += " --tls --cacert FILE --cert FILE --key FILE";
         }
     }

@@ -457,7 +457,7 @@ fn up_reports_a_low_limit_of_open_files() {
 
 #[test]
 fn status_and_check_print_json() {
-    let mut nodes = start_cluster("cc", 1);
+    let mut nodes = start_cluster("ccc", 1);
     let address = nodes[0].address();
     let read = |command| {
         let output = run(&[command, &address, "--json"]);
@@ -465,14 +465,14 @@ fn status_and_check_print_json() {
     };
     nodes[0].run("SET a 1");
     wait_until("there is no problem", || {
-        read("check") == (Some(0), serde_json::json!({ "node_count": 2, "problems": [] }))
+        read("check") == (Some(0), serde_json::json!({ "node_count": 3, "problems": [] }))
     });
     let (_, status) = read("status");
     assert!(
         status["state"] == "ok" && status["nodes"][0]["keys"] == 1 && status["nodes"][1]["role"] == "replica",
         "{status}"
     );
-    nodes[1].server.kill();
+    nodes[1..].iter_mut().for_each(|node| node.server.kill());
     let (code, findings) = read("check");
     assert!(code == Some(2) && findings["problems"][0]["remedy"].is_string(), "{findings}");
     assert!(read("status").1["nodes"][1]["error"].is_string());

@@ -252,6 +252,7 @@ fn nodes_with_only_requirepass_log_in_to_each_other() {
     logged_in(&nodes[1]).wait_for("EXISTS d:{bar}", &Reply::Integer(1));
 
     // Another server gets the address of the first primary. Its replica and the other shard try to reach it.
+    check(&mut logged_in(&nodes[2]), "CONFIG SET cluster-replica-no-failover yes");
     nodes[0].server.kill();
     let directory = DataDirectory::new();
     std::fs::write(directory.path("empty.conf"), "").unwrap();

@@ -200,9 +200,9 @@ fn the_page_and_the_metrics_show_why_writes_fail() {
 
 #[test]
 fn the_check_of_a_cluster_names_a_node_that_refuses_writes() {
-    let nodes = start_cluster("cc", 1);
+    let nodes = start_cluster("ccc", 1);
     let check = || cairn(&["cluster", "check", &nodes[1].address()]);
-    for (cause, code) in [("maxmemory 1", "OOM"), ("maxmemory 0 min-replicas-to-write 2", "NOREPLICAS")] {
+    for (cause, code) in [("maxmemory 1", "OOM"), ("maxmemory 0 min-replicas-to-write 3", "NOREPLICAS")] {
         assert_eq!(nodes[0].run(&format!("CONFIG SET {cause}")), Reply::ok());
         check().expect(2, &format!("{} refuses writes: {code}", nodes[0].address()));
     }

@@ -133,6 +133,9 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         let voters = state.voter_set();
         field("cluster_voters", &voters.current);
         voters.next.iter().for_each(|next| field("cluster_next_voters", next));
+        if state.myself().profile.standalone_ports != Default::default() {
+            field("cluster_my_standalone", &1);
+        }
         if state.myself().profile.is_witness {
             field("cluster_my_witness", &1);
         }

@@ -127,10 +127,11 @@ pub fn sunsubscribe(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 // ---- publish ------------------------------------------------------------------------------------------------------
 
-/// Sends a published message to other servers: to the nodes of the cluster, or to the replicas.
+/// Sends a published message to other servers: to the nodes of the cluster, or to the replicas. A message of
+/// `standalone-port` goes to the replicas, because some can be outside of the cluster.
 fn propagate_message(cx: &mut Cx<'_>, args: &[&[u8]], is_sharded: bool) {
     cx.session.has_published = true;
-    if cx.engine().cluster.is_enabled() {
+    if cx.is_cluster_mode() && !cx.session.is_from_primary() {
         if !cx.denies_blocking() || cx.engine().wait_for_bus(cx.config(), &mut cx.bus_delay) {
             cx.engine().publish_to_cluster(cx.config(), &Published { channel: args[1], message: args[2], is_sharded });
         }

@@ -17,8 +17,9 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let script = register_script(cx, script, Retention::UntilFlush);
     // Many clients load their scripts again and again.
     let is_new = |name: &Name| {
-        let shared = cx.engine().cluster.shared.read();
-        shared.values.has_pending() || shared.values.agreed(name).is_none()
+        let shared = cx.engine().cluster.shared.lock();
+        let flush = shared.values.get(&Name::new(Kind::ScriptFlush, ""));
+        flush.is_some_and(|entry| entry.version.is_none()) || shared.values.agreed(name).is_none()
     };
     let name =
         Some(Name::new(Kind::Script, script.sha.as_bytes())).filter(|name| cx.session.is_standalone() && is_new(name));

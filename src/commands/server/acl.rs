@@ -9,7 +9,7 @@ use crate::acl::user::{DEFAULT_NAME, SharedUser};
 use crate::acl::{Selector, User};
 use crate::base::random;
 use crate::cluster::shared::{Kind, Name};
-use crate::commands::shared::reply_when_shared;
+use crate::commands::shared::{begin_change, reply_when_shared};
 use crate::engine::clients::session::CloseMode;
 use crate::engine::clients::{ClientHandle, ClientKind, flag};
 use crate::execution::acl_check::{self, rule_context};
@@ -52,7 +52,7 @@ pub fn setuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if has_spaces(name) {
         return Err(ReplyError::new("ERR Usernames can't contain spaces or null characters"));
     }
-    let engine = cx.engine();
+    let (engine, _change_guard) = (cx.engine(), begin_change(cx)?);
     let rules = rule_context(&engine.config.load());
     let change = |before: Option<&User>| {
         let new_user = || User::new(name, engine.users.next_id(), rules);
@@ -101,7 +101,7 @@ pub fn deluser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args[2..].contains(&DEFAULT_NAME) {
         return Err(ReplyError::new("ERR The 'default' user cannot be removed"));
     }
-    let mut removed = 0;
+    let (mut removed, _change_guard) = (0, begin_change(cx)?);
     for name in &args[2..] {
         if cx.engine().users.remove(name) {
             removed += 1;
@@ -229,6 +229,7 @@ fn check_acl_file(cx: &Cx<'_>) -> CommandResult {
 /// ACL LOAD. Closes the connections whose user is gone, or may no longer receive their messages.
 pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     check_acl_file(cx)?;
+    let _change_guard = begin_change(cx)?;
     let before = cx.engine().users.all();
     acl_check::load_file(&cx.engine().users, cx.config())
         .map_err(|reason| ReplyError::Bytes(format!("ERR {reason}").into_bytes()))?;
@@ -236,9 +237,10 @@ pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let users = cx.engine().users.all();
     close_clients(cx, |client| users.binary_search_by(|user| user.name[..].cmp(&client.names.lock().user)).is_err());
     close_receivers(cx, &users);
-    cx.engine().note_written_lines(&[Kind::User]);
     let names = before.iter().chain(&users).map(|user| Name::new(Kind::User, &user.name));
-    reply_when_shared(cx, names, |reply| reply.ok())
+    reply_when_shared(cx, names, |reply| reply.ok())?;
+    cx.engine().note_written_lines(&[Kind::User]);
+    Ok(())
 }
 
 /// ACL SAVE
@@ -251,8 +253,7 @@ pub fn save(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         )
     })?;
     cx.engine().note_written_lines(&[Kind::User]);
-    cx.reply.ok();
-    Ok(())
+    reply_when_shared(cx, [Name::new(Kind::UserSave, "")], |reply| reply.ok())
 }
 
 /// ACL LOG [count | RESET]

@@ -3,7 +3,7 @@
 use super::command::write_help;
 use crate::base::key_slot::SlotId;
 use crate::cluster::shared::Kind;
-use crate::commands::shared::{names_of_directive, reply_when_shared};
+use crate::commands::shared::{begin_change, names_of_directive, reply_when_shared};
 use crate::config::{self, ConfigSetContext, ConfigSetError, CurrentUsers, RewriteOptions};
 use crate::engine::memory::eviction;
 use crate::execution::acl_check::{describe_user_line, implied_default_user};
@@ -42,7 +42,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.redact(3 + 2 * index);
         }
     }
-    let engine = cx.engine();
+    let (engine, _change_guard) = (cx.engine(), begin_change(cx)?);
     let context =
         ConfigSetContext { is_local: cx.session.handle.peer.is_local(), is_loading: engine.persistence.is_loading() };
     let old_clock = engine.keyspace.access_clock(cx.keyspace.now_ms());

@@ -1,5 +1,5 @@
 //! The shared values of this node (`cluster::shared`), and its progress with them. `net/links/shared_values.rs` applies,
-//! stores and spreads them. No other lock is taken while this state is locked.
+//! stores and spreads them. No other lock is taken while this state is locked, and its lock is not re-entrant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
@@ -43,6 +43,8 @@ pub struct Shared {
     pub stored_count: u64,
     /// A majority has the changes up to this ticket.
     pub completed_ticket: u64,
+    /// While this server applies a value: the ticket at which it has read the value.
+    pub applying_ticket: Option<u64>,
 }
 
 impl Shared {
@@ -68,10 +70,12 @@ pub struct SharedState {
     state: Mutex<Shared>,
     /// Notifies all waiters after each change of the state.
     pub changed: Notify,
+    /// A command holds this lock while it changes a setting or a user, and shares the result.
+    pub change_lock: Mutex<()>,
 }
 
 impl SharedState {
-    pub fn read(&self) -> MutexGuard<'_, Shared> {
+    pub fn lock(&self) -> MutexGuard<'_, Shared> {
         self.state.lock()
     }
 
@@ -104,7 +108,7 @@ impl SharedWait {
 
     pub fn poll(&self, engine: &Engine, now_ms: u64) -> Poll<Result<&[u8], ReplyError>> {
         let limit_ms = WAIT_MS_MIN.max(engine.config.load().cluster_node_timeout as u64);
-        let shared = engine.cluster.shared.read();
+        let shared = engine.cluster.shared.lock();
         match self.until {
             SharedGoal::Stored(count) if shared.stored_count >= count => Poll::Ready(Ok(&self.reply)),
             SharedGoal::Completed(ticket) if shared.completed_ticket >= ticket => Poll::Ready(Ok(&self.reply)),
@@ -137,7 +141,7 @@ impl Engine {
             (Kind::Setting, name) => Some(find_directive(str::from_utf8(name).ok()?)?.0.value(&self.config.load())),
             (Kind::User, name) => rules_of(&self.users, name),
             (Kind::Script, sha) => Some(self.scripting.cache.get(sha)?.body.to_vec()),
-            (Kind::Founded | Kind::ScriptFlush | Kind::NodeKey, _) => None,
+            (Kind::FirstValues | Kind::ScriptFlush | Kind::NodeKey | Kind::UserSave, _) => None,
         }
     }
 
@@ -146,25 +150,30 @@ impl Engine {
         let changes: Vec<_> = names.into_iter().map(|name| (self.value_in_use(&name).map(Into::into), name)).collect();
         self.cluster.shared.update(|shared| {
             for (value, name) in changes {
-                // An older value may be applied at this moment.
-                shared.unapplied.extend((!name.is(Kind::ScriptFlush)).then(|| name.clone()));
+                // An older SCRIPT FLUSH may be applied at this moment.
+                shared.unapplied.extend(name.is(Kind::Script).then(|| name.clone()));
                 shared.change(name, value);
             }
             shared.values.ticket()
         })
     }
 
-    /// Records that this server has written its own files. At the next start, their lines are no new changes.
+    /// Records that the files of this server have its present values. At the next start, a line with the value of the
+    /// cluster is no new change.
     pub fn note_written_lines(&self, kinds: &[Kind]) {
-        let config = self.config.load();
-        let mut lines = lines_of(&config, &self.users);
-        let shared_names: Vec<Name> = self.cluster.shared.read().values.all().map(|entry| entry.name.clone()).collect();
+        let mut lines = lines_of(&self.config.load(), &self.users);
+        let names: Vec<Name> = {
+            let shared = self.cluster.shared.lock();
+            shared.values.all().map(|entry| &entry.name).chain(shared.file_lines.keys()).cloned().collect()
+        };
+        // The files lack the defaults and the removed users.
+        names.into_iter().for_each(|name| _ = lines.entry(name).or_default());
+        lines.retain(|name, line| {
+            let value = self.cluster.shared.lock().values.get(name).map(|entry| entry.value.clone());
+            kinds.iter().any(|kind| name.is(*kind))
+                && value.map_or(line.is_empty(), |value| value.as_deref() == self.value_in_use(name).as_deref())
+        });
         self.cluster.shared.update(|shared| {
-            // The files lack the defaults and the removed users.
-            for name in shared_names.into_iter().chain(shared.file_lines.keys().cloned()) {
-                lines.entry(name).or_default();
-            }
-            lines.retain(|name, _| kinds.iter().any(|kind| name.is(*kind)));
             shared.written_lines.extend(lines.into_iter().map(|(name, value)| (name, password::hash(&value))));
             shared.change_count += 1;
         });
@@ -173,7 +182,7 @@ impl Engine {
     /// Returns the password for [`NODE_USER`], if the cluster knows the key of this node.
     pub fn node_password(&self) -> Option<String> {
         let id = self.cluster.read(|state| state.myself().id)?;
-        let shared = self.cluster.shared.read();
+        let shared = self.cluster.shared.lock();
         shared.values.agreed(&Name::new(Kind::NodeKey, id.as_bytes())).map(|_| format!("{id}{}", shared.node_key))
     }
 
@@ -181,7 +190,7 @@ impl Engine {
     pub fn is_node_password(&self, text: &[u8]) -> bool {
         let Some((id, key)) = text.split_at_checked(NodeId::BYTES) else { return false };
         let is_known = NodeId::parse(id).and_then(|id| self.cluster.read(|state| state.find(&id))?).is_some();
-        let shared = self.cluster.shared.read();
+        let shared = self.cluster.shared.lock();
         let hash = shared.values.agreed(&Name::new(Kind::NodeKey, id)).and_then(|entry| entry.value.as_deref());
         is_known
             && hash.is_some_and(|hash| password::constant_time_eq(&String::from_utf8_lossy(hash), &password::hash(key)))

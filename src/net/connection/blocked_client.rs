@@ -182,7 +182,7 @@ impl Connection {
         self.unblock(worker, &text, is_job && is_write(self.handle.last_command.load(Ordering::Relaxed)));
         // Poll the task again to send the reply.
         cx.waker().wake_by_ref();
-        false
+        self.standalone.as_ref().is_some_and(|standalone| standalone.has_repeated_command())
     }
 
     /// Like [`Connection::is_blocked`], for a command that the pool answers.

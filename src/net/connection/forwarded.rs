@@ -22,7 +22,8 @@ use crate::resp::parser::{self, Parsed, RequestLimits};
 const KEPT_BYTES_MAX: usize = 4 << 10;
 /// A channel that lasts longer has reached a primary.
 const REFUSAL_MS: u64 = 1000;
-const NO_CLUSTER: &str = "CLUSTERDOWN This node is in no cluster yet. Create one with 'cairn cluster create'";
+const NO_CLUSTER: &str =
+    "CLUSTERDOWN This node is in no cluster yet. Give its port, and not its standalone-port, to 'cairn cluster create'";
 const SEVERAL_SHARDS: &str = "ERR standalone-port serves only a cluster with one shard";
 
 pub(super) struct Forwarded {
@@ -138,7 +139,6 @@ impl Connection {
             return Poll::Ready(Place::Changed);
         }
         let (end, is_busy) = (received.end, received.is_busy);
-        let window_end = received.read_bytes.saturating_add(WINDOW_BYTES as u64);
         drop(received);
         if let Some(end) = end {
             return self.end_channel(end, forwarded, shared.executor.lookup());
@@ -147,13 +147,25 @@ impl Connection {
             attempt.channel.send(&Frame::Credit(std::mem::take(&mut attempt.uncredited_bytes) as u64));
         }
         if !attempt.channel.takes_requests() {
-            // An error would be the reply to the oldest request that was sent, which may still run.
+            // Refuse only if all sent requests have run. Otherwise the client would take the error for their reply.
             let is_waiting = !is_busy && attempt.sent_len() == 0 && self.has_request(cx);
             if is_waiting && self.standalone().is_overdue(cx, &shared.executor.worker) {
                 return self.refuse_without_primary(&shared.executor.worker);
             }
             return Poll::Pending;
         }
+        self.send_requests(cx, shared, forwarded)
+    }
+
+    /// Sends input until there is none, or the window of the channel is full.
+    fn send_requests(
+        &mut self,
+        cx: &mut Context<'_>,
+        shared: &mut WorkerShared,
+        forwarded: &mut Forwarded,
+    ) -> Poll<Place> {
+        let attempt = forwarded.attempt.as_mut().expect("the caller has checked it");
+        let window_end = attempt.channel.received().read_bytes.saturating_add(WINDOW_BYTES as u64);
         if !attempt.channel.is_open() {
             let Peer::Tcp { peer, local } = self.handle.peer else { unreachable!("standalone-port uses TCP") };
             let (has_tls, LastWrite { id, offset, .. }) = (self.handle.has_tls(), &self.standalone().last_write);
@@ -212,7 +224,7 @@ impl Connection {
         let standalone = self.standalone();
         if let Some((id, offset)) = received.last_write {
             let id = if id.is_empty() { std::mem::take(&mut standalone.last_write.id) } else { id };
-            // The offset is 0 if the primary has found the earlier writes, and has run no new one.
+            // Offset 0 means that the primary has all earlier writes of the client, and has run no new write.
             standalone.last_write = LastWrite::of_other_node(if offset == 0 { Vec::new() } else { id }, offset);
         }
         forwarded.retry_ms = standalone.retry_ms();

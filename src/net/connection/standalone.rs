@@ -21,12 +21,12 @@ use crate::engine::clients::flag;
 use crate::engine::clients::session::CloseMode;
 use crate::engine::{Engine, Worker};
 use crate::execution::{CommandLookup, session_state};
-use crate::net::forwarding::{Frame, Opening, Progress, REPORTED_BYTES, Standing};
+use crate::net::forwarding::{Frame, Opening, Progress, REPORTED_BYTES, SessionStatus};
 use crate::net::worker::WorkerShared;
 use crate::resp::parser::PartialRequest;
 use crate::resp::write_command;
 
-/// A request waits for a primary for the node timeout and this time.
+/// Time for an election. A request waits for a primary for the node timeout plus this time.
 const ELECTION_MS: u64 = 5000;
 const RETRY_MS: std::ops::RangeInclusive<u64> = 1..=100;
 /// Limit for a session that returns to its forwarder.
@@ -100,6 +100,10 @@ impl Standalone {
 
     pub fn repeat_elsewhere(&mut self, call: &BlockedCall) {
         write_command(&mut self.repeated, &call.arguments);
+    }
+
+    pub fn has_repeated_command(&self) -> bool {
+        !self.repeated.is_empty()
     }
 
     pub fn end_wait(&mut self) {
@@ -241,8 +245,8 @@ impl Connection {
             self.standalone.as_ref().filter(|_| state.len() + self.input.len() < RETURNED_BYTES_MAX)
         {
             let (read_bytes, LastWrite { id, offset, .. }) = (remote.totals().0, &standalone.last_write);
-            let (standing, last_write, unrun) = (Standing::Left, (&id[..], *offset), &self.input[..]);
-            let progress = Progress { read_bytes, run_bytes: read_bytes, standing, last_write, state: &state, unrun };
+            let (status, last_write, unrun) = (SessionStatus::Left, (&id[..], *offset), &self.input[..]);
+            let progress = Progress { read_bytes, run_bytes: read_bytes, status, last_write, state: &state, unrun };
             remote.send(&Frame::Progress(progress));
         }
         self.session.close_mode = CloseMode::CloseAfterReply;
@@ -287,7 +291,7 @@ impl Connection {
         remote.send(&Frame::Progress(Progress {
             read_bytes,
             run_bytes,
-            standing: if is_settled { Standing::Settled } else { Standing::Busy },
+            status: if is_settled { SessionStatus::Settled } else { SessionStatus::Busy },
             last_write: (if has_new_id { &last_write.id } else { &[] }, last_write.offset),
             state: if has_new_state { &reported.state } else { &[] },
             unrun: &[],

@@ -11,9 +11,9 @@ use super::{Connection, HeldReplies, ReplicaSender};
 use crate::base::clock;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
-use crate::engine::clients::ClientState;
 use crate::engine::clients::attachments::{ATTACHED_BYTES_MIN, Attachments};
 use crate::engine::clients::session::CloseMode;
+use crate::engine::clients::{ClientState, flag};
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
 
@@ -252,7 +252,10 @@ impl Connection {
             since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) > limit.soft_seconds.saturating_mul(1000));
         let over_hard = limit.hard_bytes > 0 && bytes > limit.hard_bytes;
         // A client that is not authenticated gets only short errors. If it does not read them, close it.
-        let is_unread_error = self.session.needs_auth() && bytes > UNAUTHENTICATED_UNSENT_BYTES_MAX;
+        // A forwarded client logs in on the primary.
+        let is_unread_error = bytes > UNAUTHENTICATED_UNSENT_BYTES_MAX
+            && self.session.needs_auth()
+            && !self.handle.has_flag(flag::FORWARDED);
         let over = over_hard || soft_too_long || is_unread_error;
         if over {
             self.log_over_limit(&shared.executor.worker);

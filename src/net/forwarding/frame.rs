@@ -44,17 +44,17 @@ pub struct Progress<'f> {
     pub read_bytes: u64,
     /// Number of input bytes that the forwarder need not keep.
     pub run_bytes: u64,
-    pub standing: Standing,
+    pub status: SessionStatus,
     /// As in [`Opening`], but an empty id means that the id is unchanged.
     pub last_write: (&'f [u8], u64),
     /// Empty if it is unchanged.
     pub state: &'f [u8],
-    /// Only with [`Standing::Left`]: requests that come before the input that the forwarder keeps.
+    /// Only with [`SessionStatus::Left`]: requests that come before the input that the forwarder keeps.
     pub unrun: &'f [u8],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum SessionStatus {
     /// The session cannot continue elsewhere now.
     Busy,
     /// All output for `run_bytes` was sent, and the state belongs to this point.
@@ -89,9 +89,9 @@ impl<'f> Frame<'f> {
                 out.extend_from_slice(&bytes.to_le_bytes());
                 4
             }
-            Frame::Progress(Progress { read_bytes, run_bytes, standing, last_write, state, unrun }) => {
+            Frame::Progress(Progress { read_bytes, run_bytes, status, last_write, state, unrun }) => {
                 [read_bytes, run_bytes].iter().for_each(|bytes| out.extend_from_slice(&bytes.to_le_bytes()));
-                out.push(*standing as u8);
+                out.push(*status as u8);
                 put_write(out, *last_write);
                 put_text(out, state);
                 out.extend_from_slice(unrun);
@@ -129,10 +129,11 @@ impl<'f> Frame<'f> {
             3 => Frame::Close,
             4 => Frame::Credit(body.number()?),
             5 => {
-                let (read_bytes, run_bytes, [standing]) = (body.number()?, body.number()?, body.array()?);
-                let standing = *[Standing::Busy, Standing::Settled, Standing::Left].get(usize::from(standing))?;
+                let (read_bytes, run_bytes, [status]) = (body.number()?, body.number()?, body.array()?);
+                let status =
+                    *[SessionStatus::Busy, SessionStatus::Settled, SessionStatus::Left].get(usize::from(status))?;
                 let (last_write, state) = ((body.text()?, body.number()?), body.text()?);
-                Frame::Progress(Progress { read_bytes, run_bytes, standing, last_write, state, unrun: body.0 })
+                Frame::Progress(Progress { read_bytes, run_bytes, status, last_write, state, unrun: body.0 })
             }
             6 => Frame::Ping,
             _ => return None,
@@ -185,7 +186,8 @@ mod tests {
 
     fn random_frame<'f>(rng: &mut Rng, bytes: &'f [u8]) -> Frame<'f> {
         let [id, state, unrun] = [(); 3].map(|()| &bytes[..rng.below(bytes.len() as u64) as usize]);
-        let (last_write, standing) = ((id, rng.next_u64()), [Standing::Busy, Standing::Left][rng.below(2) as usize]);
+        let (last_write, status) =
+            ((id, rng.next_u64()), [SessionStatus::Busy, SessionStatus::Left][rng.below(2) as usize]);
         let [peer, local] = ["10.0.0.1:5", "[::1]:6379"].map(|address| address.parse().unwrap());
         match rng.below(7) {
             0 => Frame::Open(Opening { peer, local, has_tls: rng.below(2) == 0, last_write, state }),
@@ -193,14 +195,9 @@ mod tests {
             2 => Frame::EndOfInput,
             3 => Frame::Close,
             4 => Frame::Credit(rng.next_u64()),
-            5 => Frame::Progress(Progress {
-                read_bytes: 9,
-                run_bytes: rng.next_u64(),
-                standing,
-                last_write,
-                state,
-                unrun,
-            }),
+            5 => {
+                Frame::Progress(Progress { read_bytes: 9, run_bytes: rng.next_u64(), status, last_write, state, unrun })
+            }
             _ => Frame::Ping,
         }
     }

@@ -20,7 +20,7 @@ mod frame;
 mod incoming;
 mod outgoing;
 
-pub use frame::{Frame, Opening, Progress, Standing};
+pub use frame::{Frame, Opening, Progress, SessionStatus};
 pub(super) use incoming::IncomingLink;
 pub use incoming::RemoteSocket;
 pub use outgoing::{Channel, ChannelEnd, OutgoingLinks};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::READ_BYTES;
-use super::frame::{Frame, Progress, Standing};
+use super::frame::{Frame, Progress, SessionStatus};
 use crate::base::clock;
 use crate::cluster::NodeId;
 use crate::cluster::topology::{Primary, TopologyNode};
@@ -27,8 +27,12 @@ use crate::resp::{Reply, ReplyLimits};
 const PING_PERIOD: Duration = Duration::from_millis(100);
 /// A link takes no requests if a ping has no answer for this time.
 const SILENT_MS: u64 = 150;
-/// Time that a replaced primary gets to return the requests that it has not run.
+/// Time that a replaced primary gets to return the requests that it has not run, if it is silent.
 const RETURN_MS: u64 = 1000;
+/// The same if it answers. It must first send the earlier replies, and a client can be slow.
+const SLOW_RETURN_MS: u64 = 60_000;
+/// A silent link ends after two node timeouts, but not before this time. A firewall may have dropped only this link.
+const DEAD_MS_MIN: u64 = 4000;
 /// A link without channels ends after this time.
 const IDLE_MS: u64 = 10_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +44,7 @@ const READS_PER_POLL_MAX: usize = 4;
 pub enum ChannelEnd {
     /// The primary has closed the connection of the client.
     Closed,
-    /// See [`Standing::Left`].
+    /// See [`SessionStatus::Left`].
     Left,
     /// The requests that were sent may have run.
     Lost,
@@ -65,7 +69,7 @@ pub struct Received {
 impl Received {
     fn read_progress(&mut self, progress: Progress<'_>) {
         (self.read_bytes, self.run_bytes) = (progress.read_bytes, progress.run_bytes);
-        self.is_busy = progress.standing == Standing::Busy;
+        self.is_busy = progress.status == SessionStatus::Busy;
         let (id, offset) = self.last_write.get_or_insert_default();
         *offset = progress.last_write.1;
         for (new, known) in [(progress.last_write.0, id), (progress.state, &mut self.state)] {
@@ -73,7 +77,7 @@ impl Received {
                 new.clone_into(known);
             }
         }
-        if progress.standing == Standing::Left {
+        if progress.status == SessionStatus::Left {
             (self.unrun, self.end) = (progress.unrun.to_vec(), Some(ChannelEnd::Left));
         }
     }
@@ -239,8 +243,11 @@ impl LinkTask {
                 used_ms = now_ms;
             }
             let is_down = !topology.is_ok || topology.node(self.node).is_none_or(|node| node.is_failed);
-            let is_over = !is_primary && (!is_used || now_ms > primary_ms + RETURN_MS) || now_ms > used_ms + IDLE_MS;
-            if is_silent && is_down || is_over {
+            let dead_ms = DEAD_MS_MIN.max((self.engine.config.load().cluster_node_timeout as u64).saturating_mul(2));
+            let is_dead = transfer.pinged_ms.is_some_and(|pinged_ms| now_ms.saturating_sub(pinged_ms) > dead_ms);
+            let return_ms = if is_silent { RETURN_MS } else { SLOW_RETURN_MS };
+            let is_over = !is_primary && (!is_used || now_ms > primary_ms + return_ms) || now_ms > used_ms + IDLE_MS;
+            if is_silent && is_down || is_dead || is_over {
                 return;
             }
             self.link.borrow_mut().set_takes_requests(is_primary && !is_silent);

@@ -48,8 +48,8 @@ async fn apply_and_store(engine: Arc<Engine>) {
     let (shared, mut stored_bytes) = (&engine.cluster.shared, None);
     loop {
         let change = shared.changed.notified();
-        let count = shared.read().change_count;
-        if count == shared.read().stored_count {
+        let count = shared.lock().change_count;
+        if count == shared.lock().stored_count {
             change.await;
             continue;
         }
@@ -57,11 +57,11 @@ async fn apply_and_store(engine: Arc<Engine>) {
             yield_now().await;
         }
         let (bytes, digest, is_applied) = {
-            let state = shared.read();
+            let state = shared.lock();
             (shared_file::encode(&state), state.values.digest(), state.unapplied.is_empty())
         };
         // A node that has never had shared values needs no file.
-        let is_needed = shared.read().values.sequence() > 0 && (digest != 0 || stored_bytes.is_some());
+        let is_needed = shared.lock().values.sequence() > 0 && (digest != 0 || stored_bytes.is_some());
         if is_needed && stored_bytes.as_ref() != Some(&bytes) {
             let config = engine.config.load();
             match spawn_blocking(move || shared_file::save(&config, &bytes).map(|()| bytes)).await {
@@ -111,7 +111,7 @@ struct Spreader {
 }
 
 fn takes_part(node: &Node) -> bool {
-    node.has_announced(cairn_flag::VOTER_LISTS) && node.is_connected && node.works() && !node.has(flag::HANDSHAKE)
+    node.has_announced(cairn_flag::GROUPS) && node.is_connected && node.works() && !node.has(flag::HANDSHAKE)
 }
 
 impl Spreader {
@@ -120,17 +120,17 @@ impl Spreader {
         loop {
             let change = shared.changed.notified();
             self.add_own_key();
-            if !shared.read().values.has_pending() && !self.must_found() {
+            if !shared.lock().values.has_pending() && !self.must_share_first_values() {
                 self.compare_digests(round);
                 // Waits for the period, too, because the digests of the other nodes change without a notification.
                 let _ = timeout(CHECK_PERIOD, change).await;
                 continue;
             }
-            let mut ticket = shared.read().values.ticket();
+            let mut ticket = shared.lock().values.ticket();
             round += 1;
             self.run_round(round, 0).await;
-            if self.must_found() {
-                ticket = self.found();
+            if self.must_share_first_values() {
+                ticket = self.share_first_values();
             }
             let id = self.read(|state| state.myself().id);
             let count = shared.update(|state| {
@@ -140,7 +140,7 @@ impl Spreader {
             });
             round += 1;
             self.run_round(round, OTHERS_MS).await;
-            self.wait_until(|| shared.read().stored_count >= count).await;
+            self.wait_until(|| shared.lock().stored_count >= count).await;
             shared.update(|state| state.completed_ticket = ticket);
         }
     }
@@ -162,7 +162,7 @@ impl Spreader {
     fn add_own_key(&self) {
         let (name, is_ok) = self.read(|state| (Name::new(Kind::NodeKey, state.myself().id.as_bytes()), state.is_ok()));
         let is_wanted = self.engine.config.load().has_standalone_port();
-        let mut shared = self.engine.cluster.shared.read();
+        let mut shared = self.engine.cluster.shared.lock();
         let hash = password::hash(shared.node_key.as_bytes());
         let is_known = shared.values.get(&name).is_some_and(|entry| entry.value.as_deref() == Some(hash.as_bytes()));
         if is_ok && !is_known && (is_wanted || shared.values.digest() != 0) {
@@ -170,19 +170,19 @@ impl Spreader {
         }
     }
 
-    fn must_found(&self) -> bool {
+    fn must_share_first_values(&self) -> bool {
         self.engine.config.load().has_standalone_port()
-            && self.engine.cluster.shared.read().values.get(&Name::new(Kind::Founded, "")).is_none()
+            && self.engine.cluster.shared.lock().values.get(&Name::new(Kind::FirstValues, "")).is_none()
             && self.read(|state| state.is_ok() && state.is_leader())
     }
 
     /// Makes the lines of this node's configuration the first values of the cluster. Returns their ticket.
-    fn found(&self) -> u64 {
+    fn share_first_values(&self) -> u64 {
         let names: Vec<Name> = {
-            let shared = self.engine.cluster.shared.read();
+            let shared = self.engine.cluster.shared.lock();
             shared.file_lines.keys().filter(|name| shared.values.get(name).is_none()).cloned().collect()
         };
-        self.engine.share(names.into_iter().chain([Name::new(Kind::Founded, "")]))
+        self.engine.share(names.into_iter().chain([Name::new(Kind::FirstValues, "")]))
     }
 
     /// Returns when a majority has had its exchange. Waits `others_ms` longer for the other nodes.
@@ -193,7 +193,7 @@ impl Spreader {
             let missing = self.peers_with(|node| !has_answered(node));
             missing.iter().for_each(|(id, address, digest)| self.begin_exchange(*id, address, *digest, round));
             // Redis and Valkey store no shared values.
-            let is_other = |node: &Node| node.product.is_some() && !node.has_announced(cairn_flag::VOTER_LISTS);
+            let is_other = |node: &Node| node.product.is_some() && !node.has_announced(cairn_flag::GROUPS);
             let agrees = |node: &Node| node.has(flag::MYSELF) || has_answered(node) || is_other(node);
             let now_ms = clock::steady_ms();
             self.read(|state| state.is_majority(|_, node| agrees(node)))
@@ -212,7 +212,7 @@ impl Spreader {
 
     /// Begins an exchange with one node that has other values. Closes idle connections.
     fn compare_digests(self: &Rc<Self>, round: u64) {
-        let (own, now_ms) = (self.engine.cluster.shared.read().values.digest(), clock::steady_ms());
+        let (own, now_ms) = (self.engine.cluster.shared.lock().values.digest(), clock::steady_ms());
         let ended_ms = |id: &NodeId| self.peers.borrow().get(id).map_or(0, |peer| peer.ended_ms);
         let is_compared = |node: &Node| {
             let digests = (own, node.profile.shared_digest);
@@ -238,7 +238,7 @@ impl Spreader {
         let (spreader, address) = (self.clone(), address.clone());
         spawn_local(async move {
             let (shared, to) = (&spreader.engine.cluster.shared, (address.ip.as_str(), address.port));
-            let (own, was_connected) = (shared.read().values.digest(), cursor.connection.is_some());
+            let (own, was_connected) = (shared.lock().values.digest(), cursor.connection.is_some());
             let mut outcome = spreader.exchange(id, to, &mut cursor).await;
             if outcome.is_err() && was_connected {
                 outcome = spreader.exchange(id, to, &mut cursor).await;
@@ -271,7 +271,7 @@ impl Spreader {
             let (run, sequence) = cursor.received;
             let head = ["CLUSTER", "SHARE", id.as_str(), &run.to_string(), &sequence.to_string()].map(Vec::from);
             let (words, sent, since) = {
-                let state = shared.read();
+                let state = shared.lock();
                 let since = if cursor.sent.0 == state.run { cursor.sent.1 } else { 0 };
                 let words: Vec<Vec<u8>> =
                     head.into_iter().chain(state.values.since(since).flat_map(Entry::words)).collect();

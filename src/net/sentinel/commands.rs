@@ -214,6 +214,11 @@ impl<'e> Client<'e> {
                 reply.array(2);
                 [&group.primary.host, &group.primary.port.to_string()].iter().for_each(|word| reply.bulk_text(word));
             }
+            (b"ckquorum", [asked], _)
+                if *asked == name.as_bytes() && !group.as_ref().is_some_and(|group| group.can_elect) =>
+            {
+                return Err(ReplyError::new("NOQUORUM Too few voters answer to replace the primary"));
+            }
             (b"master" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", [_], None) => return Err(UNKNOWN_NAME),
             (b"master", [_], Some(group)) => write_record(&self.primary_record(group), reply),
             (b"replicas" | b"slaves", [_], Some(group)) => {
@@ -225,7 +230,7 @@ impl<'e> Client<'e> {
                     reply,
                 );
             }
-            (b"ckquorum", [_], Some(_)) => reply.simple("OK A majority of the voters answers"),
+            (b"ckquorum", [_], Some(_)) => reply.simple("OK Enough voters answer to replace the primary"),
             (b"failover", _, _) => {
                 return Err(ReplyError::new("ERR Send CLUSTER FAILOVER to the port of a replica instead"));
             }
@@ -254,7 +259,11 @@ fn unknown(what: &str, name: &[u8]) -> ReplyError {
 
 /// Returns the fields with which each record begins. Some clients find them by their position.
 fn record(name: String, member: &Member, role: &str) -> Record {
-    let flags = if member.is_down { format!("s_down,{role},disconnected") } else { role.to_owned() };
+    let flags = match member {
+        Member { is_down: true, .. } => format!("s_down,{role},disconnected"),
+        Member { is_connected: false, .. } => format!("{role},disconnected"),
+        _ => role.to_owned(),
+    };
     vec![
         ("name", name),
         ("ip", member.host.clone()),

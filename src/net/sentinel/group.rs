@@ -14,6 +14,8 @@ pub(super) struct Member {
     pub host: String,
     pub port: u16,
     pub is_down: bool,
+    /// False as soon as the link to the node closes. Some clients never give up an address that they have got.
+    pub is_connected: bool,
     pub offset: u64,
     /// True for a replica that has synced with its primary.
     pub is_synced: bool,
@@ -27,13 +29,14 @@ pub(super) struct Group {
     pub sentinels: Vec<Member>,
     pub epoch: u64,
     pub quorum: usize,
+    /// True if the voters would have a majority without the primary.
+    pub can_elect: bool,
 }
 
 impl Group {
     /// Returns `None` unless this node reaches a majority, and one primary has all slots. `own_ip` is the address that the
     /// client has connected to.
     pub fn of(state: &ClusterState, config: &Config, own_ip: IpAddr, has_tls: bool) -> Option<Group> {
-        let works = |node: &Node| node.has(flag::MYSELF) || node.works() && node.is_connected && node.product.is_some();
         let member = |node: &Node, ports: ClientPorts| {
             let host = match state.client_address(node).ip {
                 _ if config.cluster_preferred_endpoint_type == EndpointType::Hostname && !node.hostname.is_empty() => {
@@ -48,6 +51,7 @@ impl Group {
                 host,
                 port,
                 is_down: !node.works(),
+                is_connected: node.has(flag::MYSELF) || node.is_connected,
                 offset: node.offset,
                 is_synced: node.announcement.replication_id.is_some(),
                 may_take_over: !node.has(flag::NO_FAILOVER),
@@ -57,11 +61,12 @@ impl Group {
         let primary = nodes().find(|node| node.has_slots()).filter(|_| state.shard_count() == 1)?;
         let replicas = nodes().filter(|node| node.id != primary.id && node.shard_id == primary.shard_id);
         let others = nodes().filter(|node| !node.has(flag::MYSELF));
-        state.is_majority(|_, node| works(node)).then_some(Group {
+        state.is_majority(|_, node| state.is_reachable(node)).then_some(Group {
             primary: member(primary, primary.profile.standalone_ports)?,
             replicas: replicas.filter_map(|node| member(node, node.profile.standalone_ports)).collect(),
             sentinels: others.filter_map(|node| member(node, node.profile.sentinel_ports)).collect(),
             epoch: primary.config_epoch,
+            can_elect: state.is_majority(|_, node| node.id != primary.id && state.is_reachable(node)),
             quorum: nodes().filter(|node| state.is_voter(node)).count() / 2 + 1,
         })
     }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, in_parallel};
 use super::handovers::{self, StuckHandover};
+use super::members::{NO_STANDALONE_PORT, ONE_SHARD};
 use super::moves::stray_keys::StrayKeys;
 use super::view::{self, NodeReport, NodeView};
 use super::voters::{self, Voters};
@@ -165,6 +166,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
         };
         report(format!("{} not served.", counted(lost, "slot is", "slots are")), act(remedy));
     }
+    let answered = || nodes.iter().zip(reports).filter_map(|(node, own)| Some((node, own.as_ref().ok()?)));
+    if answered().any(|(_, own)| own.has_standalone_port()) {
+        if nodes.iter().filter(|node| node.slot_count() > 0).count() > 1 {
+            report(format!("{ONE_SHARD}."), act("Remove the other shards with cairn cluster remove --drain."));
+        }
+        for (node, _) in answered().filter(|(_, own)| !own.has_standalone_port() && !own.is_witness()) {
+            report(format!("{} {NO_STANDALONE_PORT}.", node.address), act("Add the directive, and restart the node."));
+        }
+    }
     let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
         let (name, id) = (&node.address, &node.id);
@@ -182,6 +192,9 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
         if node.is_silent() {
             let replica = replicas_of(nodes, node).next();
             let remedy = match (node.slot_count(), replica) {
+                (0, _) if !has_majority && voters != Voters::of("", nodes) => {
+                    "Start it again. Only if most voters are lost for good, send CLUSTER FAILOVER TAKEOVER to one node with data.".into()
+                }
                 (0, _) if needs_acks => format!(
                     "Start it again. With replica-acks, it may have the only copy of acknowledged writes. Only if it is \
                      lost for good: cairn cluster remove {id} {any_node}"
@@ -269,6 +282,12 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
                 act(
                     "If a replica has their keys, send CLUSTER FAILOVER FORCE to it. This loses the writes since its link \
                  went down. See \"A slot is damaged\" in docs/cluster.md.",
+                ),
+            ),
+            Ok(own) if node.slot_count() > 0 && Client::field(&own.info, "role") == "slave" => report(
+                format!("{name} follows another server, and serves no clients."),
+                act(
+                    "Run cairn cluster move-in again. To serve the present copy instead, send it CLUSTER FOLLOW NO ONE.",
                 ),
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(

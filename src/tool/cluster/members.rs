@@ -12,6 +12,10 @@ use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 
+pub(super) const ONE_SHARD: &str = "standalone-port serves only a cluster with one shard";
+/// Print this text after the name of a node.
+pub(super) const NO_STANDALONE_PORT: &str = "has no standalone-port. Each node of a group with data needs one";
+
 const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// Time for a new node to open its port.
 const START_TIMEOUT_MS: u64 = 5000;
@@ -75,7 +79,16 @@ pub fn add(
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node, &node.credentials)?;
     let whole_id =
         replica_of.map(|id| view::find_by_id(&members, id)).transpose()?.flatten().map(|found| found.id.clone());
-    let replica_of = whole_id.as_deref().or(replica_of);
+    let (own, of_member) = (NodeReport::read(&mut new)?, NodeReport::read(&mut client)?);
+    let is_group_replica = of_member.has_standalone_port() && !own.is_witness();
+    if is_group_replica && !own.has_standalone_port() {
+        return Err(format!("{new_node} {NO_STANDALONE_PORT}").into());
+    } else if is_group_replica && must_rebalance {
+        return Err(format!("{ONE_SHARD}. To add a replica, leave out --rebalance").into());
+    }
+    let group_primary =
+        members.iter().find(|member| is_group_replica && member.slot_count() > 0).map(|found| found.id.clone());
+    let replica_of = whole_id.as_deref().or(replica_of).or(group_primary.as_deref());
     members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
     if let Some(primary) = replica_of
         && !members.iter().any(|member| member.id == primary && member.has("master"))
@@ -221,7 +234,11 @@ pub(super) fn remove_node(seed: &str, credentials: &Credentials, id: &str) -> Re
         ).into());
     }
     if removed.slot_count() > 0 {
-        return Err(format!("{} has slots. To move them first, add --drain.", removed.address).into());
+        let advice = match nodes.iter().filter(|node| node.slot_count() > 0).count() {
+            1 => "First send CLUSTER FAILOVER to one of its replicas.",
+            _ => "To move them first, add --drain.",
+        };
+        return Err(format!("{} has slots. {advice}", removed.address).into());
     }
     if let Some(replica) = nodes.iter().find(|known| known.primary.as_deref() == Some(id)) {
         return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address).into());

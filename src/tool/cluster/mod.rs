@@ -114,7 +114,8 @@ enum ClusterCommand {
         new_node: String,
         #[command(flatten)]
         node: NodeArguments,
-        /// Id of a primary, or its start. The new node becomes its replica. Otherwise it is a primary without slots
+        /// Id of a primary, or its start. The new node becomes its replica. Otherwise it is a primary without slots,
+        /// or in a group, a replica
         #[arg(long)]
         replica_of: Option<String>,
         /// Give the new primary its share of the slots

@@ -203,6 +203,10 @@ impl NodeReport {
         Ok(NodeReport { view, is_cluster_up, info: client.text(&["INFO"])? + &cluster_info })
     }
 
+    pub fn has_standalone_port(&self) -> bool {
+        Client::field(&self.info, "cluster_my_standalone") == "1"
+    }
+
     pub fn is_witness(&self) -> bool {
         Client::field(&self.info, "cluster_my_witness") == "1"
     }
@@ -244,7 +248,8 @@ pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result
     })
 }
 
-/// Returns what each working primary says about itself. A witness is left out. Fails if a slot is open, has two owners, or has an owner
+/// Returns what each working primary says about itself. Leaves out the nodes that must get no slots: a witness, and a
+/// node with a `standalone-port`. Fails if a slot is open, has two owners, or has an owner
 /// without an address.
 pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, ToolError> {
     let mut known = read(&mut Client::connect(address, credentials)?)?;
@@ -256,7 +261,7 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
     let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
     for (known, report) in known.iter().zip(read_reports(&known, credentials)) {
         let report = report?;
-        if report.is_witness() {
+        if report.is_witness() || report.has_standalone_port() && known.slot_count() == 0 {
             continue;
         }
         let own = report.myself().filter(|own| own.id == known.id).cloned();

@@ -2,13 +2,11 @@
 
 use super::client::Client;
 use super::view::{NodeReport, NodeView};
+use crate::cluster::voters::{LISTED_MAX, LISTED_MIN, SHARDS_MIN};
 
-/// Two voters have no majority after the loss of one.
-const VOTERS_MIN: usize = 3;
-const LISTED_MAX: usize = 5;
 const PRIMARIES: &str = "primaries";
 
-pub(super) const NO_ELECTIONS: &str = "With fewer than three nodes, no replica can replace a failed primary.";
+pub(super) const NO_ELECTIONS: &str = "With fewer than three voters, no replica can replace a failed primary.";
 pub(super) const NO_ELECTIONS_ADVICE: &str = "Add a replica, or a node with cluster-witness yes.";
 
 /// The ids of the voters. During a change, there are two sets, and a majority needs both.
@@ -51,9 +49,9 @@ pub(super) fn are_settled<'r>(mut reports: impl Iterator<Item = &'r NodeReport> 
         let shards = report.view.iter().filter(|node| node.slot_count() > 0).count();
         let voters = Voters::of(&report.info, &report.view);
         let wanted = match count {
-            _ if shards >= VOTERS_MIN => shards,
+            _ if shards >= SHARDS_MIN => shards,
             LISTED_MAX.. => LISTED_MAX,
-            VOTERS_MIN.. => VOTERS_MIN,
+            LISTED_MIN.. => LISTED_MIN,
             _ => shards,
         };
         voters.are_members(&report.view) && voters.0[0].len() == wanted
@@ -62,6 +60,8 @@ pub(super) fn are_settled<'r>(mut reports: impl Iterator<Item = &'r NodeReport> 
 }
 
 /// Returns true if a cluster has a replica, but would need more nodes to elect it.
-pub(super) fn are_too_few<'r>(nodes: &[NodeView], reports: impl Iterator<Item = &'r NodeReport>) -> bool {
-    nodes.len() < VOTERS_MIN && nodes.iter().any(|node| node.primary.is_some()) && have_lists(reports)
+pub(super) fn are_too_few<'r>(nodes: &[NodeView], reports: impl Iterator<Item = &'r NodeReport> + Clone) -> bool {
+    let members = nodes.iter().filter(|node| node.primary.is_some() || node.slot_count() > 0).count();
+    let witnesses = reports.clone().filter(|report| report.is_witness()).count();
+    members + witnesses < LISTED_MIN && nodes.iter().any(|node| node.primary.is_some()) && have_lists(reports)
 }

@@ -10,7 +10,7 @@ use crate::base::memory_limit::memory_limit_bytes;
 use crate::config::choices::MaxmemoryPolicy;
 use crate::config::{self, CommandLine, Config, parse_command_line};
 use crate::execution::{CommandLookup, acl_check, registry};
-use crate::net::listener::bind_address;
+use crate::net::listener::{Port, bind_address};
 use crate::tls::TlsContext;
 use crate::tool::shell::shell_word;
 
@@ -84,13 +84,12 @@ pub(super) fn check(config: &Config, arguments: &DoctorArguments) -> Vec<Finding
 }
 
 fn check_ports(config: &Config) -> Finding {
-    let ports =
-        [(config.port, &config.bind), (config.tls_port, &config.bind), (config.metrics_port, &config.metrics_bind)];
+    let ports = Port::ALL.map(|port| (port.number(config), &config.bind));
+    let ports = ports.into_iter().chain([(config.metrics_port, &config.metrics_bind)]);
     let is_used = |port: u16, entry: &str| {
         bind_address(entry.trim_start_matches('-'), port, 1).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    let used =
-        ports.into_iter().filter(|(port, entries)| *port != 0 && entries.iter().any(|entry| is_used(*port, entry)));
+    let used = ports.filter(|(port, entries)| *port != 0 && entries.iter().any(|entry| is_used(*port, entry)));
     let used: Vec<String> = used.map(|(port, _)| port.to_string()).collect();
     if used.is_empty() {
         return Finding::new("ports", "No process uses the ports.");

@@ -59,7 +59,8 @@ export function faultOf({ role, figures }) {
 function memberRow(node, primary, { inspect, failOver }) {
   const [fault, info] = [faultOf(node), node.figures?.info];
   const isReplica = Boolean(node.primary) || node.role === "replica";
-  const facts = [isReplica ? "Replica" : node === primary ? "Primary" : "Replaced primary"];
+  const ownRole = node.role === "witness" ? "Witness" : "Primary";
+  const facts = [isReplica ? "Replica" : node === primary ? ownRole : "Replaced primary"];
   if (info && node !== primary) facts.push(`lag ${lagText(node, primary)}`);
   else if (info) facts.push(bytes(Number(info.used_memory)), counted(Number(info.connected_clients), "client"));
   const actions =

@@ -1,7 +1,7 @@
 //! What a client of `standalone-port` sees of a failover.
 
 use super::{primary_of, start_group, wait_for_replicas};
-use crate::support::{Protocol, Reply, check, wait_until};
+use crate::support::{Protocol, Reply, check, encode_command, wait_until};
 
 #[test]
 fn a_session_continues_after_a_kill_and_learns_what_it_has_lost() {
@@ -41,6 +41,20 @@ fn a_handover_takes_transactions_and_blocked_commands_along() {
         check(client, &format!("EXEC => [:{count} :{count}]\nRPUSH jobs job"));
     }
     workers.iter_mut().for_each(|client| assert_eq!(client.reply().items()[1], Reply::bulk("job")));
+}
+
+#[test]
+fn a_slow_reader_gets_all_replies_after_a_handover() {
+    let mut nodes = start_group("ggg", &[]);
+    let (mut client, value) = (nodes[2].standalone(), "v".repeat(1 << 20));
+    client.command(&["SET", "large", &value]);
+    client.send(&[encode_command(&["GET", "large"]).repeat(40), encode_command(&["INCR", "count"])].concat());
+    client.reply();
+    assert_eq!(nodes[1].run("CLUSTER FAILOVER"), Reply::ok());
+    wait_until("the replica takes over", || primary_of(&mut nodes) == 1);
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    (1..40).for_each(|_| assert!(client.reply().bytes() == value.as_bytes()));
+    assert_eq!(client.reply(), Reply::Integer(1));
 }
 
 #[test]

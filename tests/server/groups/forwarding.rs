@@ -58,7 +58,10 @@ fn clients_of_different_nodes_wake_each_other() {
 #[test]
 fn a_client_that_does_not_read_delays_no_other_client() {
     let nodes = start_group("ggg", &["--io-threads", "1"]);
-    let (mut slow, mut other, value) = (nodes[1].standalone(), nodes[1].standalone(), "v".repeat(3 << 20));
+    let (mut other, value) = (nodes[1].standalone(), "v".repeat(3 << 20));
+    check(&mut other, "CONFIG SET requirepass secret");
+    let mut slow = nodes[1].standalone();
+    check(&mut slow, "AUTH secret");
     assert_eq!(slow.command(&["SET", "large", &value]), Reply::ok());
     slow.send(&encode_command(&["GET", "large"]).repeat(20));
     other.send(&encode_command(&["INCR", "count"]).repeat(20_000));

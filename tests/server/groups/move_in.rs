@@ -42,7 +42,10 @@ fn move_in(arguments: &[&str]) -> String {
 
 fn move_server(program: Program, replica_acks: &str) {
     let source = Server::start_program_on(program, &DataDirectory::new(), &["--repl-diskless-sync-delay", "0"]);
-    check(&mut source.client(), "SELECT 5\nMSET a 1 b 2\nACL SETUSER app on >secret ~* +@all");
+    check(
+        &mut source.client(),
+        "CONFIG SET replica-read-only no\nSELECT 5\nMSET a 1 b 2\nACL SETUSER app on >secret ~* +@all",
+    );
     let mut nodes = start_group("ggg", &["--replica-acks", replica_acks]);
     let (from, to) = (format!("127.0.0.1:{}", source.port()), nodes[1].address());
     // The stream of the group is longer than that of the source.
@@ -59,6 +62,10 @@ fn move_server(program: Program, replica_acks: &str) {
         },
     );
     source.client().wait_for("GET count", &Reply::bulk(&count.to_string()));
+    let mut subscriber = source.client();
+    subscriber.run("SUBSCRIBE news");
+    check(&mut nodes[1].standalone(), "PUBLISH news moved");
+    assert_eq!(subscriber.reply().items()[2], Reply::bulk("moved"));
     wait_for_replicas(&nodes);
     nodes[0].server.kill();
     let primary = primary_of(&mut nodes);

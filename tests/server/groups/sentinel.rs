@@ -38,5 +38,5 @@ fn the_port_names_the_primary_only_with_a_majority() {
     assert_eq!(client.run("SENTINEL MASTERS").items()[0].field("port").text(), ports[new].to_string());
     nodes[2].server.kill();
     wait_until("the node names no primary", || client.run("SENTINEL GET-MASTER-ADDR-BY-NAME shop") == Reply::Null);
-    check(&mut client, "SENTINEL MASTERS => []");
+    check(&mut client, "SENTINEL MASTERS => []\nSENTINEL CKQUORUM shop => contains \"NOQUORUM\"");
 }

@@ -70,6 +70,50 @@ fn only_a_changed_line_of_the_configuration_is_a_new_change() {
 }
 
 #[test]
+fn a_new_password_in_the_configuration_keeps_the_rights_of_the_default_user() {
+    let mut nodes = start_group("ggg", &[]);
+    check(&mut nodes[0].standalone(), "ACL SETUSER default -flushall");
+    nodes[1].server.terminate();
+    nodes[1].arguments.extend(["--requirepass".into(), "secret".into()]);
+    nodes[1].restart();
+    wait_until("the password arrives", || nodes[0].run("PING").is_error());
+    check(&mut nodes[0].standalone(), "AUTH secret\nFLUSHALL => contains \"NOPERM\"");
+}
+
+#[test]
+fn acl_files_keep_what_the_operator_has_saved_or_loaded() {
+    let mut nodes = start_group("ggg", &[]);
+    for node in &mut nodes {
+        node.server.kill();
+        std::fs::write(node.directory.path("users.acl"), "").unwrap();
+        node.arguments.extend(["--aclfile".into(), "users.acl".into()]);
+    }
+    nodes.iter_mut().for_each(Node::restart);
+    check(&mut nodes[1].standalone(), "ACL SETUSER app on >first +@all\nACL SAVE");
+    let is_saved =
+        |node: &Node| std::fs::read_to_string(node.directory.path("users.acl")).unwrap().contains("user app");
+    wait_until("each node has saved the user", || nodes.iter().all(is_saved));
+    std::fs::write(nodes[2].directory.path("users.acl"), "user app on >second +@all\n").unwrap();
+    check(&mut nodes[2].server.client(), "ACL LOAD");
+    nodes[2].server.terminate();
+    nodes[2].restart();
+    nodes.iter().for_each(|node| node.server.client().wait_for("AUTH app second", &Reply::ok()));
+}
+
+#[test]
+fn concurrent_changes_of_one_user_all_count() {
+    let nodes = start_group("ggg", &[]);
+    std::thread::scope(|scope| {
+        for (at, node) in nodes.iter().enumerate() {
+            let mut client = node.standalone();
+            scope.spawn(move || (0..10).for_each(|turn| check(&mut client, &format!("ACL SETUSER app >{at}:{turn}"))));
+        }
+    });
+    let count = |node: &Node| node.run("ACL GETUSER app").field("passwords").items().len();
+    wait_until("all nodes have all passwords", || nodes.iter().all(|node| count(node) == 30));
+}
+
+#[test]
 fn a_change_that_closes_connections_spares_the_replies_and_the_nodes() {
     let nodes = start_group("ggg", &[]);
     check(&mut nodes[1].standalone(), "ACL SETUSER app on +acl >secret\nAUTH app secret\nACL DELUSER app => :1");

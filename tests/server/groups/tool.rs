@@ -39,6 +39,24 @@ fn create_warns_until_a_witness_lets_the_nodes_elect() {
 }
 
 #[test]
+fn the_tool_refuses_what_would_break_standalone_port() {
+    let nodes = ['g', 'g', 'c'].map(|kind| Node::start(kind, &[]));
+    let [first, second, plain] = nodes.each_ref().map(Node::address);
+    let expect = |arguments: &[&str], part: &str| {
+        let output = text(&run(arguments));
+        assert!(output.contains(part), "{arguments:?}: {output}");
+    };
+    let standalone = format!("127.0.0.1:{}", nodes[0].standalone_port);
+    expect(&["create", &standalone], "not its standalone-port");
+    expect(&["create", &first, &second], "put commas between the nodes");
+    expect(&["create", &format!("{first},{plain}")], "has no standalone-port");
+    expect(&["create", &first], "all 16384 slots are served");
+    expect(&["check", &standalone], "name the port of the node instead");
+    expect(&["add", &plain, &first], "has no standalone-port");
+    expect(&["add", &second, &first, "--rebalance"], "leave out --rebalance");
+}
+
+#[test]
 fn voters_are_added_and_removed_while_a_client_writes() {
     let mut nodes = start_group("ggg", &[]);
     let (mut client, mut count) = (nodes[0].standalone(), 0);
@@ -56,7 +74,7 @@ fn voters_are_added_and_removed_while_a_client_writes() {
     };
     for _ in 0..2 {
         nodes.push(Node::start('g', &[]));
-        change(&["add", &nodes.last().unwrap().address(), &nodes[0].address(), "--replica-of", &nodes[0].id()]);
+        change(&["add", &nodes.last().unwrap().address(), &nodes[0].address()]);
     }
     wait_until("five nodes vote", || nodes[0].voters().len() == 5);
     for (at, voter_count) in [(1, 3), (2, 3), (3, 0), (4, 0)] {

@@ -52,15 +52,18 @@ fn a_manual_failover_takes_over_all_data() {
 #[test]
 fn the_takeover_of_a_restarted_replica_has_a_new_epoch() {
     let mut world = small_cluster(2, &config(15_000));
-    world.kill(5);
-    world.start(5);
-    world.run_until(10_000, |world| world.is_synced(5));
-    let old_epoch = world.state(2).my_epoch();
-    assert_eq!(old_epoch, world.state(5).current_epoch());
-    world.kill(2);
-    world.machines[5].may_lose_data = true;
-    world.administer(5, |state| state.fail_over(FailoverMode::Takeover)).unwrap();
-    assert!(world.state(5).my_epoch() > old_epoch);
+    world.run(3000);
+    world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    world.run(3000);
+    world.kill(0);
+    world.start(0);
+    world.run_until(10_000, |world| world.is_synced(0));
+    let old_epoch = world.state(3).my_epoch();
+    assert_eq!(old_epoch, world.state(0).current_epoch());
+    world.kill(3);
+    world.machines[0].may_lose_data = true;
+    world.administer(0, |state| state.fail_over(FailoverMode::Takeover)).unwrap();
+    assert!(world.state(0).my_epoch() > old_epoch);
 }
 
 #[test]

@@ -72,6 +72,7 @@ fn a_new_primary_removes_the_keys_of_an_import_that_it_does_not_know() {
     take_over(&mut world);
     assert!(!is_importing(&world, 4));
     world.start(1);
+    world.run_until(2000, |world| world.value_at(4, 0).is_none());
     assert_settled(&mut world);
 }
 

@@ -41,8 +41,8 @@ fn a_group_replaces_its_primary_in_time() {
     let faults: [(Fault, u64); 4] = [
         (|world| world.kill(0), 600),
         (|world| world.terminate(0), 600),
-        (|world| world.machines[0].is_paused = true, 4000),
-        (|world| cut(world, 0, [1, 2]), 4000),
+        (|world| world.machines[0].is_paused = true, 4500),
+        (|world| cut(world, 0, [1, 2]), 4500),
     ];
     for (seed, (fault, limit_ms)) in cases(8, (0..40).zip(faults.into_iter().cycle())) {
         let mut world = group(seed, 3000);

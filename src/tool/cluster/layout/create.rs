@@ -9,6 +9,7 @@ use super::step::Step;
 use super::survey::{ListedNode, OtherKind, Survey};
 use super::turn::LayoutCommand;
 use crate::base::key_slot::SLOT_COUNT;
+use crate::tool::cluster::members::{NO_STANDALONE_PORT, ONE_SHARD};
 use crate::tool::cluster::voters;
 
 /// Returns no steps if the cluster has the layout, and serves clients.
@@ -16,6 +17,7 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     survey.require_all()?;
     survey.require_none_removed()?;
     let seed = survey.seed()?;
+    require_group_layout(survey, seed)?;
     let joins = join(survey, seed)?;
     let others = survey.others();
     if let Some(other) = others.iter().find(|other| other.kind == OtherKind::NotListed) {
@@ -47,6 +49,21 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
         return Err(Obstacle::NoVoters);
     }
     Ok(if is_unfinished { vec![balance] } else { Vec::new() })
+}
+
+/// Fails if the steps would break the `standalone-port` of a node.
+fn require_group_layout(survey: &Survey, seed: &ListedNode) -> Result<(), Obstacle> {
+    if !survey.nodes.iter().any(|node| node.report.has_standalone_port()) {
+        return Ok(());
+    }
+    if survey.shards.len() > seed.members().filter(|member| member.slot_count() > 0).count().max(1) {
+        return Err(Obstacle::Unusable(format!("{ONE_SHARD}. For a group, put commas between the nodes").into()));
+    }
+    let is_new = |node: &ListedNode| seed.assigned_slots() == 0 || !seed.knows(&node.own.id);
+    let lacks_port =
+        |node: &&ListedNode| is_new(node) && !node.report.has_standalone_port() && !node.report.is_witness();
+    let found = survey.nodes.iter().find(lacks_port);
+    found.map_or(Ok(()), |node| Err(Obstacle::Unusable(format!("{} {NO_STANDALONE_PORT}", node.address).into())))
 }
 
 /// Fails for a node with data of its own. If it joined, one side of the conflict would delete its keys.

@@ -9,7 +9,7 @@ use crate::tool::error::ToolError;
 pub(super) enum Obstacle {
     /// A listed node does not answer, or loads its data.
     Unreachable(ToolError),
-    /// A node refuses the password, or is not in cluster mode.
+    /// A node refuses the password, or is not in cluster mode, or its ports do not fit the layout.
     Unusable(ToolError),
     StepFailed(ToolError),
     /// A step has run, but the survey does not show its result. The text describes the step.
@@ -78,7 +78,9 @@ impl Obstacle {
 impl From<ToolError> for Obstacle {
     fn from(error: ToolError) -> Obstacle {
         let is_refused = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED")
-            || error.reply().contains("cluster support disabled")
+            || ["cluster support disabled", "standalone-port", "without any password"]
+                .iter()
+                .any(|part| error.reply().contains(part))
             || matches!(error, ToolError::PagePort { .. });
         if is_refused { Obstacle::Unusable(error) } else { Obstacle::Unreachable(error) }
     }
@@ -136,7 +138,7 @@ impl fmt::Display for Obstacle {
             Obstacle::NoPrimary(node) => write!(out, "the listed shard of {node} has only replicas or witnesses"),
             Obstacle::LastWorkingNode(node) => write!(
                 out,
-                "a restart would stop {node}, but no other node of its shard can take over. Repair the other nodes, \
+                "a restart would stop {node}, but the other nodes cannot take over. Repair the other nodes, \
                  or wait until they have synced"
             ),
             Obstacle::NoCluster => out.write_str("no listed node that answers is part of a cluster"),

@@ -7,11 +7,17 @@ use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::{ListedNode, Survey};
 use crate::tool::cluster::client::Client;
+use crate::tool::cluster::view::{NodeReport, NodeView};
+use crate::tool::cluster::voters::Voters;
 
 /// Returns no steps if `shrink` has none, and each shard can do without its last listed node.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     let steps = super::shrink::next_steps(survey)?;
-    match survey.nodes.iter().find(|node| stops_first(survey, node) && is_needed(survey, node)) {
+    match survey
+        .nodes
+        .iter()
+        .find(|node| stops_first(survey, node) && (is_needed(survey, node) || is_last_voter(survey, node)))
+    {
         Some(node) if steps.is_empty() => Err(Obstacle::LastWorkingNode(node.address.clone())),
         _ => Ok(steps),
     }
@@ -30,6 +36,15 @@ fn is_needed(survey: &Survey, node: &ListedNode) -> bool {
         is_working && primary_id(other) == primary_id(node) && !stops_first(survey, other)
     };
     (node.own.slot_count() > 0 || node.own.primary.is_some()) && !survey.nodes.iter().any(can_serve)
+}
+
+/// Returns true if the listed voters have a majority, but would lose it without this node.
+fn is_last_voter(survey: &Survey, node: &ListedNode) -> bool {
+    let NodeReport { info, view, .. } = &node.report;
+    let (voters, answers) = (Voters::of(info, view), |member: &NodeView| survey.find(&member.id).is_some());
+    voters != Voters::of("", view)
+        && voters.without_majority(view, answers).is_none()
+        && voters.without_majority(view, |member| answers(member) && member.id != node.own.id).is_some()
 }
 
 fn primary_id(node: &ListedNode) -> &str {
@@ -79,6 +94,15 @@ mod tests {
         assert_eq!(check("ab", "a=0-16383 b>a", "", "b"), "");
         assert_eq!(next(next_steps, "ab", &["a=0-16383 B>a", "b"]), "");
         assert_eq!(next(next_steps, "ab cd", &["a=0-16383 b>a"]), "");
+    }
+
+    #[test]
+    fn a_group_keeps_its_majority() {
+        let mut survey = survey("abc", &["a>b b=0-16383 c>b"]);
+        survey.nodes.iter_mut().for_each(|node| node.report.info = "cluster_voters:a+b+c\r\n".into());
+        assert_eq!(next_steps(&survey), Ok(Vec::new()));
+        survey.missing.push((survey.nodes.remove(0).address, Obstacle::NoCluster));
+        assert_eq!(next_steps(&survey), Err(Obstacle::LastWorkingNode("c:1".into())));
     }
 
     #[test]

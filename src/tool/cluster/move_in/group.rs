@@ -19,7 +19,7 @@ const SYNC_ATTEMPTS_MAX: u64 = 20;
 pub(super) struct Group {
     /// The `standalone-port` of the primary.
     pub address: String,
-    /// The same for all nodes that work.
+    /// The `standalone-port` of each working node.
     addresses: Vec<String>,
     /// The primary, and then its working replicas.
     nodes: Vec<Client>,
@@ -125,7 +125,7 @@ impl Group {
                 {
                     let address = self.nodes[at].address().to_owned();
                     self.take_over()?;
-                    return Err(format!("{address} cannot copy the data. Its server log has the reason").into());
+                    return Err(format!("{address} cannot copy the data. Its server log has the reason. Keep the clients on the source, and run the command again with --replace").into());
                 }
                 std::thread::sleep(COPY_POLL);
             }

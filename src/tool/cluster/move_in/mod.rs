@@ -4,7 +4,7 @@
 //! the group follows the source -> the source pauses writes -> all nodes of the group have the last write
 //!     -> the source becomes a replica of the group -> the group accepts writes -> the Sentinels name the group
 //! ```
-//! At no time do both accept writes. Each run finds out where an earlier run has ended.
+//! If the copy fails, or the primary of the group changes, the source goes on as before. Each run finds out where an earlier run has ended.
 
 mod group;
 mod sentinels;
@@ -135,6 +135,8 @@ fn stop_source(
     interrupt: &Interrupt,
 ) -> Result<u64, ToolError> {
     let credentials = &arguments.node.credentials;
+    // A server without CONFIG has the default, which is right.
+    let _ = source.run(&["CONFIG", "SET", "replica-read-only", "yes"]);
     if let Some(password) = credentials.password() {
         let user = credentials.user.as_deref().unwrap_or_default();
         // Without these values, the source only stays without the later writes.
