@@ -35,7 +35,7 @@ LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite group-suite
-LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients web-tests
+LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients group-clients web-tests
 LONG_cluster := cluster-acks groups cluster-moves cluster-clients
 LONG_kubernetes := kubernetes-tests
 LONG_container := container-tests
@@ -53,7 +53,7 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients groups cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite
+    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite group-clients
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -144,6 +144,11 @@ cluster-clients: test-build ## Break a cluster while real clients write to it, w
 tls-clients: test-build ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
 	$(STAGE) 'Real clients with TLS'
 	tests/clients/tls $(TEST_SERVER)
+
+group-clients: test-build ## Stop the nodes of a group under Sentinel clients and job frameworks, which takes about 4 minutes
+	@tests/setup.sh jobs
+	$(STAGE) 'Real clients of a group with failures'
+	tests/clients/groups $(TEST_SERVER)
 
 json-clients: test-build ## Run the JSON functions of four client libraries, on one server and in a cluster
 	$(STAGE) 'Real clients with JSON'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that the machine has all tools to build (`build`, `dist`), test (`test`, `tls`, `web`, `packages`, `kubernetes`), replicate with other servers (`peers`) or
+# Checks that the machine has all tools to build (`build`, `dist`), test (`test`, `tls`, `jobs`, `web`, `packages`, `kubernetes`), replicate with other servers (`peers`) or
 # measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
 # the packages, and the script fails.
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
@@ -8,7 +8,7 @@
 # `modules` installs Redis 7.4, which loads the modules of Redis Stack. `bench-indexes` installs WordNet and the libraries of benches/requirements.txt.
 # `kubernetes` installs Helm, kubectl and two versions of a control plane.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|kubernetes|peers|modules|bench|bench-indexes}
+purpose=${1:?usage: setup.sh build|dist|test|tls|jobs|web|packages|kubernetes|peers|modules|bench|bench-indexes}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -41,6 +41,9 @@ fi
 if [[ $purpose == dist ]]; then
     need python3 python3
     perl -MFindBin -MIPC::Cmd -e '' 2>/dev/null || packages+=(perl) # the build of OpenSSL
+fi
+if [[ $purpose == jobs ]]; then
+    need sidekiq ruby-sidekiq # 6.4.1 in Debian 12
 fi
 if [[ $purpose == web ]]; then
     need chromium chromium

@@ -78,6 +78,14 @@ func work(prefix string, tags []string) {
 }
 
 func connect(addresses []string) redis.UniversalClient {
+	if name := os.Getenv("LOAD_SENTINEL_NAME"); name != "" {
+		options := redis.FailoverOptions{MasterName: name, SentinelAddrs: addresses}
+		if os.Getenv("LOAD_SENTINEL_TIMEOUTS") != "" {
+			// All attempts to ask a silent Sentinel must end before the dial timeout. Only then does go-redis ask the others.
+			options.ReadTimeout, options.DialTimeout = time.Second, 10*time.Second
+		}
+		return redis.NewFailoverClient(&options)
+	}
 	options := redis.UniversalOptions{
 		Addrs: addresses, DialTimeout: 2 * time.Second, ReadTimeout: 2 * time.Second, WriteTimeout: 2 * time.Second,
 	}

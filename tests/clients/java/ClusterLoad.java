@@ -2,6 +2,8 @@ import com.google.gson.Gson;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
+import io.lettuce.core.codec.StringCodec;
+import io.lettuce.core.masterreplica.MasterReplica;
 import java.io.File;
 import java.time.Duration;
 import java.util.Arrays;
@@ -15,6 +17,7 @@ import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.RedisClusterClient;
+import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.SslOptions;
 import redis.clients.jedis.UnifiedJedis;
 
@@ -34,7 +37,10 @@ public class ClusterLoad {
 
     public static void main(String[] arguments) throws Exception {
         List<String> nodes = List.of(arguments).subList(3, arguments.length);
-        if (arguments[0].equals("jedis")) {
+        String sentinelName = System.getenv("LOAD_SENTINEL_NAME");
+        if (sentinelName != null) {
+            connectWithSentinels(arguments[0], sentinelName, nodes);
+        } else if (arguments[0].equals("jedis")) {
             connectJedis(nodes);
         } else {
             connectLettuce(nodes);
@@ -54,6 +60,24 @@ public class ClusterLoad {
         }
         print(Map.of("acknowledged", acknowledged, "longest_pause_s", Arrays.stream(longestPauses).max().getAsDouble()));
         System.exit(0);
+    }
+
+    static void connectWithSentinels(String library, String name, List<String> nodes) {
+        if (library.equals("jedis")) {
+            var addresses = nodes.stream().map(HostAndPort::from).collect(Collectors.toSet());
+            var client = RedisSentinelClient.builder().masterName(name).sentinels(addresses).build();
+            get = client::get;
+            set = client::set;
+        } else {
+            var client = io.lettuce.core.RedisClient.create();
+            String address = "redis-sentinel://" + String.join(",", nodes) + "?sentinelMasterId=" + name;
+            // Only a connection of MasterReplica subscribes to the events of the Sentinels.
+            var commands = System.getenv("LOAD_SENTINEL_TIMEOUTS") == null
+                ? client.connect(RedisURI.create(address)).sync()
+                : MasterReplica.connect(client, StringCodec.UTF8, RedisURI.create(address + "&timeout=2s")).sync();
+            get = commands::get;
+            set = commands::set;
+        }
     }
 
     static void connectJedis(List<String> nodes) {

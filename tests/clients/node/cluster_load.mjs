@@ -2,19 +2,23 @@
 // its output.   node cluster_load.mjs ioredis|node-redis PREFIX TAGS HOST:PORT...
 import { readFileSync } from "node:fs";
 import { Cluster, Redis } from "ioredis";
-import { createCluster } from "redis";
+import { createCluster, createSentinel } from "redis";
 import { pause } from "./check.mjs";
 
 const WORKERS = 6;
 const STUCK_MS = 4000;
 const [library, prefix, tagList, ...nodes] = process.argv.slice(2);
 const tags = tagList.split(",");
+const addresses = nodes.map((node) => ({ host: node.split(":")[0], port: Number(node.split(":")[1]) }));
+const sentinelName = process.env.LOAD_SENTINEL_NAME;
 const acknowledged = {};
 let longestPause = 0;
 let stopping = false;
 
 const now = () => Date.now() / 1000;
-const print = (line) => console.log(JSON.stringify(line));
+// The Sentinel client of node-redis prints errors with console.log. They must not mix with the lines of JSON.
+console.log = console.error;
+const print = (line) => console.info(JSON.stringify(line));
 const report = (operation, error) => print({ time: now(), operation, text: `${error.name}: ${error.message}` });
 
 function tlsOptions() {
@@ -24,9 +28,18 @@ function tlsOptions() {
   return { username, password, tls: { ca: cert, cert, key } };
 }
 
-async function connect() {
+function connectWithSentinels() {
   if (library === "ioredis") {
-    const addresses = nodes.map((node) => ({ host: node.split(":")[0], port: Number(node.split(":")[1]) }));
+    const timeouts = "LOAD_SENTINEL_TIMEOUTS" in process.env && { socketTimeout: 2000, sentinelCommandTimeout: 1000 };
+    return new Redis({ name: sentinelName, sentinels: addresses, ...timeouts });
+  }
+  const client = createSentinel({ name: sentinelName, sentinelRootNodes: addresses });
+  return client.on("error", (error) => report("connection", error)).connect();
+}
+
+async function connect() {
+  if (sentinelName) return connectWithSentinels();
+  if (library === "ioredis") {
     const redisOptions = { commandTimeout: 2000, connectTimeout: 2000, ...tlsOptions() };
     if ("LOAD_WITHOUT_CLUSTER" in process.env) return new Redis({ ...addresses[0], ...redisOptions });
     return new Cluster(addresses, { redisOptions });
@@ -43,7 +56,7 @@ async function connect() {
 // node-redis can keep a command for an unreachable node for ever. Then an application must create a new client.
 async function call(command) {
   const used = client;
-  if (library === "ioredis") return command(await used);
+  if (library === "ioredis" || sentinelName) return command(await used);
   const timeout = Symbol();
   const reply = await Promise.race([used.then(command), pause(STUCK_MS).then(() => timeout)]);
   if (reply !== timeout) return reply;

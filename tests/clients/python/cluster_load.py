@@ -7,7 +7,7 @@ import sys
 import time
 
 from load_threads import report_error, run, stopping
-from redis import Redis
+from redis import Redis, Sentinel
 from redis.cluster import ClusterNode, RedisCluster
 
 WORKERS = 6
@@ -18,7 +18,10 @@ options = {"decode_responses": True, "socket_timeout": 2, "socket_connect_timeou
 if files := os.environ.get("LOAD_TLS_FILES"):
     options.update(ssl=True, ssl_ca_certs=f"{files}.crt", ssl_certfile=f"{files}.crt", ssl_keyfile=f"{files}.key",
                    username=os.environ["LOAD_USER"], password=os.environ["LOAD_PASSWORD"])
-if "LOAD_WITHOUT_CLUSTER" in os.environ:
+if name := os.environ.get("LOAD_SENTINEL_NAME"):
+    timeouts = {"socket_timeout": 1, "retry": None} if "LOAD_SENTINEL_TIMEOUTS" in os.environ else None
+    client = Sentinel([node.split(":") for node in nodes], sentinel_kwargs=timeouts).master_for(name)
+elif "LOAD_WITHOUT_CLUSTER" in os.environ:
     client = Redis(*nodes[0].split(":"), **options)
 else:
     # By default, redis-py forgets the hostnames, and cannot find nodes that have new addresses.
