@@ -29,7 +29,8 @@ pub(super) fn change_catalog(
     if cx.keyspace.pending_effects.are_logged() {
         let effects = CatalogEffects::between(&old, &new);
         cx.keyspace.add_catalog_effects(&engine.catalog, &effects);
-        cx.session.awaits_disk = true;
+        // The primary gets no reply, and its later writes must not wait for this disk.
+        cx.session.awaits_disk = !cx.session.is_from_primary();
     }
     let new = Arc::new(new);
     engine.catalog.replace(new.clone());
