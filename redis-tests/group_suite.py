@@ -48,17 +48,20 @@ OUTSIDE_REPLICAS = {
 }
 # These units measure the memory of a few keys. The growing backlog of a primary with a replica would add up to 1 MB.
 UNIT_DIRECTIVES = {unit: [["repl-backlog-size", "16384"]] for unit in ("unit/maxmemory", "unit/memefficiency")}
+# The primary of a cluster asks its replicas for acknowledgements at any time. The tests of the stream pass over that.
+STREAM_HOOK = """
+rename read_from_replication_stream read_any_stream_command
+proc read_from_replication_stream stream {
+    while {[set command [read_any_stream_command $stream]] eq {replconf GETACK *}} {}
+    return $command
+}
+"""
+NEXT_PROCEDURE = "proc assert_replication_stream "
 HOOKS = f"""
 set ::next_is_single 0
 proc start_single_server args {{
     set ::next_is_single 1
     try {{uplevel 1 [list start_server {{*}}$args]}} finally {{set ::next_is_single 0}}
-}}
-# A primary with replicas in a cluster asks them for acknowledgements at any time.
-rename read_from_replication_stream read_any_stream_command
-proc read_from_replication_stream stream {{
-    while {{[set command [read_any_stream_command $stream]] eq {{replconf GETACK *}}}} {{}}
-    return $command
 }}
 rename spawn_server spawn_single_server
 proc spawn_server {{config out errors words}} {{
@@ -80,6 +83,8 @@ def prepare(lane):
     """Makes the suite in a lane start groups. The units must still have their original lines."""
     with (lane / "tests" / "support" / "server.tcl").open("a") as starter:
         starter.write(HOOKS)
+    helper = lane / "tests" / "test_helper.tcl"
+    helper.write_text(helper.read_text().replace(NEXT_PROCEDURE, STREAM_HOOK + NEXT_PROCEDURE))
     for unit, numbers in OUTSIDE_REPLICAS.items():
         path = lane / "tests" / f"{unit}.tcl"
         lines = path.read_text().split("\n")

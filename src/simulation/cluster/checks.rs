@@ -199,9 +199,13 @@ impl World {
         assert!(state.myself().slots.without(&stored.myself().slots).is_empty(), "the disk of {id} lacks a slot");
     }
 
-    /// Records if the other shards can reach this machine.
+    /// Records if the other shards can reach this machine, and its replicas if they may vote.
     pub(super) fn note_reachability(&mut self, id: MachineId) {
-        let separates = |(one, other): (MachineId, MachineId)| one == id && self.machines[other].primary != Some(id);
+        let may_vote = |other: MachineId| {
+            self.machines[other].primary != Some(id)
+                || self.read(id, |state| state.voter_set().has_list()) == Some(true)
+        };
+        let separates = |(one, other): (MachineId, MachineId)| one == id && may_vote(other);
         let is_cut = self.network.cut.iter().any(|(from, to)| separates((*from, *to)) || separates((*to, *from)));
         let record = &mut self.checks.records[id];
         if is_cut || self.machines[id].is_paused {

@@ -37,9 +37,9 @@ fn after_earlier_failover(seed: u64) -> World {
     world.kill(0);
     world.run_until(TIMEOUT_MS / 2, |world| world.accepts_writes(3));
     world.start(0);
+    // A voter keeps its flag for a failed node that has slots again before it answers.
+    world.run_until(1000, |world| [1, 2].iter().all(|id| world.state(*id).nodes().all(|(_, node)| node.works())));
     fail_over(&mut world, 0, 3, FailoverMode::Default);
-    // Each voter must first hear from the restarted process.
-    world.run_until(1000, |world| world.running().all(|(_, state)| state.nodes().all(|(_, node)| node.works())));
     assert!(world.machines[3].valkey.is_some_and(|valkey| valkey.has_flag));
     world
 }
