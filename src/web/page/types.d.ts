@@ -48,7 +48,7 @@ interface Sample {
 interface Member {
   id: string;
   address: string;
-  role: "primary" | "replica" | "silent" | "failed" | "joining";
+  role: "primary" | "replica" | "witness" | "silent" | "failed" | "joining";
   primary?: string | null;
   /** The id of the current primary of its shard. */
   shard: string;
