@@ -270,7 +270,8 @@ fn a_flush_frees_a_disk_that_another_program_fills_again_and_again() {
     disk.fill_up_to(0);
     write_until_refused(&mut client, 0, 0, &AtomicBool::new(false));
     for _ in 0..3 {
-        std::thread::sleep(Duration::from_secs(1));
+        // While a checkpoint uses the reserve, the other program could take it.
+        compact_log(&mut client);
         disk.fill_up_to(0);
     }
     assert_flush_frees_space(&mut client);

@@ -42,6 +42,7 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "cf-initial-size",
         "cf-max-expansions",
         "cf-max-iterations",
+        "cluster-witness",
         "io-threads-do-reads", // from Redis 7
         "io-uring",
         "log-checkpoint-bytes",
@@ -102,6 +103,12 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "search-vss-max-resize",
         "search-workers",
         "search-workers-priority-bias-threshold",
+        "sentinel-name",
+        "sentinel-password",
+        "sentinel-port",
+        "sentinel-tls-port",
+        "standalone-port",
+        "standalone-tls-port",
         "ts-chunk-size-bytes", // from RedisTimeSeries, like the next eight
         "ts-compaction-policy",
         "ts-duplicate-policy",
