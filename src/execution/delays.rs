@@ -232,14 +232,17 @@ impl BatchRunner<'_> {
     /// Returns true if the disk is full and a checkpoint is about to free space. Stores a deadline for the request,
     /// because checkpoints can free too little space for a large write.
     fn may_wait_for_space(self, session: &Session) -> bool {
-        let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
+        let Some(sink) = self.worker.effect_sink().filter(|sink| !sink.has_failed()) else { return false };
         let (command_count, now_ms) = (session.handle.commands_total.get(), clock::steady_ms());
         let begun = session.space_wait.get().filter(|wait| wait.command_count == command_count);
-        let wait = begun.unwrap_or(SpaceWait { command_count, deadline_ms: now_ms + SPACE_WAIT_MS_MAX });
-        let may_wait = is_full
-            && !session.cannot_be_delayed()
-            && now_ms < wait.deadline_ms
-            && self.engine.persistence.frees_space();
+        let deadline_ms = begun.map_or(now_ms + SPACE_WAIT_MS_MAX, |wait| wait.deadline_ms);
+        let wait = SpaceWait { command_count, deadline_ms, has_found_log_running: sink.is_running() };
+        // A checkpoint may have freed the space since the refusal. If this seems to happen twice, the cause is another one.
+        let is_worth_waiting = match wait.has_found_log_running {
+            true => !begun.is_some_and(|earlier| earlier.has_found_log_running),
+            false => self.engine.persistence.frees_space(),
+        };
+        let may_wait = is_worth_waiting && !session.cannot_be_delayed() && now_ms < deadline_ms;
         session.space_wait.set(may_wait.then_some(wait));
         may_wait
     }

@@ -256,6 +256,8 @@ pub(crate) struct SpaceWait {
     pub(crate) command_count: u64,
     /// A value of `clock::steady_ms`.
     pub(crate) deadline_ms: u64,
+    /// True if the log was running again just after the last refusal.
+    pub has_found_log_running: bool,
 }
 
 impl Session {
