@@ -31,6 +31,8 @@ pub enum Kind {
     /// The code of the script with this SHA-1. As on one server, scripts are not stored on the disk.
     Script,
     Setting,
+    /// The server outside of the cluster that the primary of a group follows. See `engine/cluster/source.rs`.
+    Source,
     /// The rules of a user. A removed user has no value.
     User,
     /// ACL SAVE. Each node writes its ACL file when it gets a new version.
@@ -38,12 +40,13 @@ pub enum Kind {
 }
 
 /// The order of these words is the order in which values are applied.
-const KINDS: [(Kind, &str); 7] = [
+const KINDS: [(Kind, &str); 8] = [
     (Kind::ScriptFlush, "flush"),
     (Kind::FirstValues, "founded"),
     (Kind::NodeKey, "node"),
     (Kind::Script, "script"),
     (Kind::Setting, "setting"),
+    (Kind::Source, "source"),
     (Kind::User, "user"),
     (Kind::UserSave, "usersave"),
 ];

@@ -14,6 +14,7 @@ use crate::engine::clients::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::cluster::shared::{SharedGoal, SharedWait};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::{Executor, RequestBatch};
+use crate::resp::parser::parse_arrays;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::types::peer::Product;
 
@@ -38,6 +39,15 @@ pub(super) fn reply_when_shared(
 ) -> CommandResult {
     let mut names = names.into_iter().peekable();
     let ticket = (cx.session.is_standalone() && names.peek().is_some()).then(|| cx.engine().share(names));
+    reply_after(cx, ticket, write_reply)
+}
+
+/// Replies when a majority has the change with this ticket.
+pub(super) fn reply_after(
+    cx: &mut Cx<'_>,
+    ticket: Option<u64>,
+    write_reply: impl FnOnce(&mut ReplyWriter<'_>),
+) -> CommandResult {
     let can_wait = !cx.denies_blocking() && cx.session.close_mode == CloseMode::KeepOpen;
     match ticket.filter(|_| can_wait && cx.session.reply_mode == ReplyMode::On) {
         Some(ticket) => {
@@ -69,6 +79,8 @@ fn command_for<'v>(name: &'v Name, value: Option<&'v [u8]>) -> Option<Vec<&'v [u
         }
         ((Kind::User, name), None) => vec![b"ACL", b"DELUSER", name],
         ((Kind::Script, _), Some(code)) => vec![b"SCRIPT", b"LOAD", code],
+        ((Kind::Source, _), Some(words)) => [vec![&b"CLUSTER"[..], b"FOLLOW"], parse_arrays(words)?.pop()?].concat(),
+        ((Kind::Source, _), None) => vec![b"CLUSTER", b"FOLLOW", b"NO", b"ONE"],
         ((Kind::ScriptFlush, _), _) => vec![b"SCRIPT", b"FLUSH"],
         ((Kind::UserSave, _), _) => vec![b"ACL", b"SAVE"],
         _ => return None,

@@ -417,7 +417,9 @@ impl Engine {
     /// Returns true if this node is already a primary in the topology, but still acts as a replica. The role changes
     /// only after the running commands have ended.
     pub fn is_becoming_primary(&self) -> bool {
-        self.is_replica() && self.cluster.topology().is_some_and(|topology| !topology.is_replica())
+        self.is_replica()
+            && self.cluster.topology().is_some_and(|topology| !topology.is_replica())
+            && self.source().is_none()
     }
 
     // ---- slots --------------------------------------------------------------------------------------------------

@@ -7,10 +7,12 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::SlotChange;
+use crate::cluster::shared::{Kind, Name};
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::catalog::change_catalog;
 use crate::commands::generic::discard_data_set;
+use crate::commands::shared::{begin_change, reply_after};
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::cluster::slot_change::SlotChangeWait;
@@ -18,7 +20,6 @@ use crate::engine::cluster::source::Source;
 use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::{Refusal, effects};
-use crate::replication::link_to_primary::PrimaryAddress;
 use crate::resp::ReplyError;
 
 /// Runs `change` on the cluster state. Replies OK, or returns the error of `change`.
@@ -118,32 +119,34 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// CLUSTER FOLLOW host port [[user] password], CLUSTER FOLLOW NO ONE. See `engine/cluster/source.rs`.
 pub fn follow(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    require_cluster(cx)?;
-    let (engine, text) = (cx.engine(), |word: &[u8]| String::from_utf8_lossy(word).into_owned());
+    let engine = cx.engine();
     if !engine.cluster.has_all_slots() || engine.is_replica() && engine.source().is_none() {
+        // Each node gets the shared value, but only a primary acts on it.
+        if cx.session.must_obey() {
+            cx.reply.ok();
+            return Ok(());
+        }
+        require_cluster(cx)?;
         return Err(error("Only a primary with all slots can follow another server"));
     }
+    require_cluster(cx)?;
     // The server may have started to load a data set after it admitted this command.
     if engine.persistence.is_loading() {
         return Err(Refusal::Loading.into());
     }
-    let (host, port, user, password) = match args[2..] {
+    let _change = begin_change(cx)?;
+    match args[2..] {
         [no, one] if no.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => {
             if engine.source().is_some() {
                 engine.become_primary();
                 tracing::warn!("This primary accepts writes again.");
             }
-            return administer(cx, |_| Ok(()));
         }
-        [host, port] => (host, port, &b""[..], None),
-        [host, port, password] => (host, port, &b""[..], Some(password)),
-        [host, port, user, password] => (host, port, user, Some(password)),
-        _ => return Err(ReplyError::Syntax),
-    };
-    let port = parse_integer(port).ok().and_then(|port| u16::try_from(port).ok()).ok_or(error("Invalid port"))?;
-    let (user, password) = (text(user).as_str().into(), password.map(|password| text(password).as_str().into()));
-    engine.follow_source(Source { address: PrimaryAddress { host: text(host), port }, user, password });
-    administer(cx, |_| Ok(()))
+        _ => engine.follow_source(Source::from_words(&args[2..]).ok_or(ReplyError::Syntax)?),
+    }
+    engine.administer_cluster(|_| ());
+    let ticket = (!cx.session.must_obey()).then(|| engine.share([Name::new(Kind::Source, "")]));
+    reply_after(cx, ticket, |reply| reply.ok())
 }
 
 /// CLUSTER RESET [HARD | SOFT]

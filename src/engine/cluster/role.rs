@@ -83,8 +83,10 @@ impl RoleRunner {
                 // Waits for the end of a rewind that has begun after the election.
                 let _background = engine.background_lock.lock();
                 let _exclusive_guard = engine.global_lock.lock_exclusive();
-                if engine.is_replica() {
-                    engine.become_primary();
+                match engine.source_of_group() {
+                    Some(source) if engine.source().is_none() => engine.follow_source(source),
+                    None if engine.is_replica() => engine.become_primary(),
+                    Some(_) | None => {}
                 }
             }
             RoleTask::PauseWrites { until_ms } => {
@@ -122,6 +124,9 @@ impl Engine {
         self.administer_cluster(ClusterState::save);
         if let Some(address) = primary {
             self.follow_node(address, Origin::OtherShard);
+        } else if let Some(source) = self.source_of_group() {
+            let _exclusive_guard = self.global_lock.lock_exclusive();
+            self.follow_source(source);
         }
     }
 

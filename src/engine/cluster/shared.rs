@@ -141,6 +141,7 @@ impl Engine {
             (Kind::Setting, name) => Some(find_directive(str::from_utf8(name).ok()?)?.0.value(&self.config.load())),
             (Kind::User, name) => rules_of(&self.users, name),
             (Kind::Script, sha) => Some(self.scripting.cache.get(sha)?.body.to_vec()),
+            (Kind::Source, _) => self.source().map(|source| source.encode()),
             (Kind::FirstValues | Kind::ScriptFlush | Kind::NodeKey | Kind::UserSave, _) => None,
         }
     }

@@ -10,6 +10,16 @@ use crate::base::version::CAIRN_VERSION;
 use crate::engine::Engine;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
+const HELP: [&str; 8] = [
+    "SENTINEL <subcommand> [<name>]. The subcommands are:",
+    "GET-MASTER-ADDR-BY-NAME <name>: the host and the port of the primary",
+    "MASTER <name>: the state of the primary",
+    "MASTERS: the same, in a list",
+    "REPLICAS <name>: the other nodes with data",
+    "SENTINELS <name>: the sentinel-port of each other node",
+    "CKQUORUM <name>: checks that enough voters answer to replace the primary",
+    "MYID: the id of this node",
+];
 const UNKNOWN_NAME: ReplyError = ReplyError::new("ERR No such master with that name");
 const WRONG_PASSWORD: ReplyError = ReplyError::new("WRONGPASS invalid username-password pair or user is disabled.");
 const SUBSCRIPTIONS_MAX: usize = 1000;
@@ -231,6 +241,10 @@ impl<'e> Client<'e> {
                 );
             }
             (b"ckquorum", [_], Some(_)) => reply.simple("OK Enough voters answer to replace the primary"),
+            (b"help", [], _) => {
+                reply.array(HELP.len());
+                HELP.iter().for_each(|line| reply.simple(line));
+            }
             (b"failover", _, _) => {
                 return Err(ReplyError::new("ERR Send CLUSTER FAILOVER to the port of a replica instead"));
             }

@@ -79,7 +79,10 @@ pub fn run(
         primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
     }
     let mut status = source.print_warnings();
-    if is_cluster && let Some(key) = source.cross_slot_series() {
+    if let Some(key) = source.cross_slot_series()
+        && is_cluster
+        && !is_group(&mut primaries)?
+    {
         println!(
             "The time series \"{}\" has a rule that will not run. Other series may have such rules, too. In a cluster, \
              both keys of a rule need the same hash tag. RENAME them on a single server, and make a new backup.",
@@ -106,6 +109,12 @@ pub fn run(
 
 fn is_cluster(server: &str, credentials: &Credentials) -> Result<bool, ToolError> {
     Ok(view::read_if_cluster(&mut Client::connect(server, credentials)?)?.is_some())
+}
+
+/// Returns true if one shard with `standalone-port` has all slots. It runs the rules of series in any slots.
+fn is_group(primaries: &mut [Primary]) -> Result<bool, ToolError> {
+    let [primary] = primaries else { return Ok(false) };
+    Ok(view::NodeReport::read(&mut primary.client)?.has_standalone_port())
 }
 
 /// Connects to all primaries. Fails unless they can take the backup.

@@ -228,6 +228,14 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
                 act(format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}")),
             );
         }
+        if own.as_ref().is_ok_and(|own| own.needs_acks() && own.has_standalone_port())
+            && replicas_of(nodes, node).count() == 1
+        {
+            report(
+                format!("{name} has replica-acks and one replica. If one of them fails, no write is acknowledged."),
+                act(format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}")),
+            );
+        }
         if let Some(replica) = replicas_of(nodes, node).next()
             && replicas_of(nodes, node).all(|replica| replica.has("nofailover"))
         {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{primary_of, start_group, wait_for_replicas};
 use crate::cluster_tool::{run, text};
 use crate::support::{
-    Client, DataDirectory, Program, Reply, SILENT_TIMEOUT, Server, SetOnDrop, check, free_port, wait_within,
+    Client, DataDirectory, Node, Program, Reply, SILENT_TIMEOUT, Server, SetOnDrop, check, free_port, wait_within,
 };
 
 /// Runs `work` while a client increments a counter at the port that `find_port` returns. Returns the last value.
@@ -117,6 +117,34 @@ fn the_sentinels_of_the_source_send_their_clients_to_the_group() {
     assert!((0..3).all(|at| field(at, "port") == nodes[0].standalone_port.to_string() && field(at, "quorum") != "2"));
     check(&mut nodes[1].standalone(), &format!("INCR count => :{}", count + 1));
     replica.client().wait_for("GET count", &Reply::bulk(&(count + 1).to_string()));
+}
+
+#[test]
+fn the_copy_goes_on_after_a_failover_and_after_a_restart() {
+    let (source, mut nodes) = (Server::start_with(&[]), start_group("ggg", &[]));
+    let (from, mut count) = (format!("127.0.0.1:{}", source.port()), 0);
+    let mut expect_copy = |nodes: &mut [Node]| {
+        count += 1;
+        check(&mut source.client(), "INCR count");
+        let primary = primary_of(nodes);
+        nodes[primary].server.client().wait_for("GET count", &Reply::bulk(&count.to_string()));
+        check(
+            &mut nodes[primary].server.client(),
+            "SET key 1 => -READONLY You can't write against a read only replica.",
+        );
+    };
+    assert!(move_in(&[&from, &nodes[0].address(), "--copy-only"]).contains("The group follows the source"));
+    nodes[0].server.kill();
+    expect_copy(&mut nodes);
+    nodes[1..].iter_mut().for_each(|node| node.server.kill());
+    nodes.iter_mut().for_each(Node::restart);
+    expect_copy(&mut nodes);
+    wait_for_replicas(&nodes);
+    let output = move_in(&[&from, &nodes[0].address()]);
+    assert!(output.contains("The group has all writes"), "{output}");
+    let primary = primary_of(&mut nodes);
+    nodes[primary].server.kill();
+    check(&mut nodes[(primary + 1) % 3].standalone(), "INCR count => :3");
 }
 
 #[test]

@@ -111,7 +111,7 @@ impl Group {
             let mut active_ms = clock::steady_ms();
             loop {
                 if !self.follows(source)? {
-                    return Err("the primary of the group has changed. Run the command again with --replace".into());
+                    return Err("the primary of the group has changed. Run the command again".into());
                 }
                 let info = self.nodes[at].text(&["INFO", "replication", "persistence"])?;
                 let own_id = Client::field(&info, "master_replid");

@@ -4,7 +4,7 @@
 //! the group follows the source -> the source pauses writes -> all nodes of the group have the last write
 //!     -> the source becomes a replica of the group -> the group accepts writes -> the Sentinels name the group
 //! ```
-//! If the copy fails, or the primary of the group changes, the source goes on as before. Each run finds out where an earlier run has ended.
+//! If the copy fails, the source goes on as before. Each run finds out where an earlier run has ended.
 
 mod group;
 mod sentinels;
