@@ -70,8 +70,8 @@ run: build ## Build and start a server on 127.0.0.1:6379 (PORT=...) with its dat
 	@mkdir -p data
 	exec $(SERVER) --bind 127.0.0.1 --port $(PORT) --metrics-port $(METRICS_PORT) --dir ./data
 
-cluster: build ## Build and start a cluster of six nodes on the ports 7001 to 7006, with their data in ./cluster
-	$(TARGET_DIR)/release/cairn cluster up
+cluster: build ## Build and start a cluster of six nodes on the ports 7001 to 7006 and 8001 to 8006, with their data in ./cluster
+	$(TARGET_DIR)/release/cairn cluster up --standalone-port 8001
 
 dist: ## Build a tar file with static programs in target/dist
 	@tests/setup.sh dist
@@ -283,6 +283,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
+	python3 benches/shards.py $(SERVER)
 	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),python3 benches/sketches.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),python3 benches/series.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
@@ -299,9 +300,10 @@ bench-details: build ## Measure stalls, replication and clusters, which takes ov
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS) --details
 
-bench-groups: build ## Compare a group with Sentinel and twemproxy, which takes about 6 minutes
+bench-groups: build ## Compare a group and three shards with Sentinel and twemproxy, which takes about 10 minutes
 	@tests/setup.sh bench
 	python3 benches/groups.py $(SERVER)
+	python3 benches/shards.py $(SERVER)
 
 clean: ## Remove the files of builds and tests, but not ./data
 	cargo clean

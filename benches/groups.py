@@ -17,7 +17,7 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -88,11 +88,14 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Endpoint:
-    """The port that gets the load, and the process whose CPU time counts."""
+    """The port that gets the load, and the processes whose CPU time counts."""
 
     name: str
     port: int
-    pid: int
+    pids: tuple[int, ...]
+
+    def cpu_ns(self) -> int:
+        return sum(cpu.sample(pid).total_ns for pid in self.pids)
 
 
 @contextmanager
@@ -310,11 +313,11 @@ def start_filled_group(stack: ExitStack, folder: Path, binary: Path, cpus: Seque
     return nodes
 
 
-def start_twemproxy(stack: ExitStack, folder: Path, program: str, primary_port: int) -> ServerProcess:
+def start_twemproxy(stack: ExitStack, folder: Path, program: str, ports: Sequence[int]) -> ServerProcess:
     config = folder / "twemproxy.yml"
     config.write_text(
         f"group:\n  listen: {LOOPBACK}:{TWEMPROXY_PORT}\n  redis: true\n  preconnect: true\n"
-        f"  servers:\n    - {LOOPBACK}:{primary_port}:1\n"
+        "  hash: murmur\n  servers:\n" + "".join(f"    - {LOOPBACK}:{port}:1\n" for port in ports)
     )
     log_path = folder / "twemproxy.log"
     files = ("--conf-file", config, "--output", log_path, "--pid-file", folder / "twemproxy.pid")
@@ -326,9 +329,9 @@ def cpu_us(endpoint: Endpoint, command: Sequence[str], pipeline: int, batches: i
     """Returns the CPU time for one request. Each client sends about `batches` pipelines."""
     requests = batches * CLIENTS * pipeline
     load = f"-h {LOOPBACK} -p {endpoint.port} -c {CLIENTS} -P {pipeline} -n {requests} -r {KEYS} -q".split()
-    before = cpu.sample(endpoint.pid)
+    before_ns = endpoint.cpu_ns()
     run(*pinned(LOAD_CPU, REDIS.with_name("redis-benchmark"), *load, *command))
-    return (cpu.sample(endpoint.pid) - before).total_ns / 1000 / requests
+    return (endpoint.cpu_ns() - before_ns) / 1000 / requests
 
 
 def warm_up(endpoint: Endpoint, command: Sequence[str], pipeline: int) -> int:
@@ -343,9 +346,15 @@ def warm_up(endpoint: Endpoint, command: Sequence[str], pipeline: int) -> int:
         batches *= 3
 
 
-def compare(own: Endpoint, base: Endpoint, targets: dict[int, float], round_count: int) -> None:
+def compare(
+    own: Endpoint,
+    base: Endpoint,
+    targets: dict[int, float],
+    round_count: int,
+    commands: Mapping[str, Sequence[str]] = COMMANDS,
+) -> None:
     """Prints a row for each command and pipeline."""
-    for (pipeline, target), (name, command) in itertools.product(targets.items(), COMMANDS.items()):
+    for (pipeline, target), (name, command) in itertools.product(targets.items(), commands.items()):
         batches = min(warm_up(endpoint, command, pipeline) for endpoint in (own, base))
         times: dict[Endpoint, list[float]] = {own: [], base: []}
         for number in range(round_count):
@@ -365,14 +374,23 @@ def measure_cpu(binary: Path, twemproxy: str, round_count: int) -> None:
     print("| CPU time per request | baseline | measured | ratio | target |\n|---|---:|---:|---:|---|")
     with scratch() as (stack, folder):
         primary, *_ = start_filled_group(stack, folder, binary, (SERVER_CPU, LOAD_CPU, LOAD_CPU))
-        standalone = Endpoint("`standalone-port`", primary.port + STANDALONE_OFFSET, primary.pid)
-        compare(standalone, Endpoint("`port`", primary.port, primary.pid), STANDALONE_TARGETS, round_count)
+        standalone = Endpoint("`standalone-port`", primary.port + STANDALONE_OFFSET, (primary.pid,))
+        compare(standalone, Endpoint("`port`", primary.port, (primary.pid,)), STANDALONE_TARGETS, round_count)
     with scratch() as (stack, folder):
         primary, witness, _ = start_filled_group(stack, folder, binary, (LOAD_CPU, SERVER_CPU, LOAD_CPU))
-        proxy = start_twemproxy(stack, folder, twemproxy, primary.port + STANDALONE_OFFSET)
-        forwarding = Endpoint("forwarding node", witness.port + STANDALONE_OFFSET, witness.pid)
-        compare(forwarding, Endpoint("twemproxy", proxy.port, proxy.process.pid), FORWARDING_TARGETS, round_count)
+        proxy = start_twemproxy(stack, folder, twemproxy, [primary.port + STANDALONE_OFFSET])
+        forwarding = Endpoint("forwarding node", witness.port + STANDALONE_OFFSET, (witness.pid,))
+        peer = Endpoint("twemproxy", proxy.port, (proxy.process.pid,))
+        compare(forwarding, peer, FORWARDING_TARGETS, round_count)
     print(f"\n{report.source(round_count)}\nThe brackets have the middle half of the ratios.")
+
+
+def find_twemproxy() -> str:
+    """Debian installs twemproxy in /usr/sbin, which only root has in PATH."""
+    program = shutil.which("nutcracker", path=os.pathsep.join([*os.get_exec_path(), "/usr/sbin"]))
+    if not program:
+        raise HarnessError("nutcracker is missing. Run: tests/setup.sh bench")
+    return program
 
 
 def main() -> None:
@@ -382,13 +400,10 @@ def main() -> None:
     parser.add_argument("--only", choices=("failover", "cpu"), help="run only this part")
     arguments = parser.parse_args()
     binary = arguments.server.resolve()
-    # Debian installs twemproxy in /usr/sbin, which only root has in PATH.
-    twemproxy = shutil.which("nutcracker", path=os.pathsep.join([*os.get_exec_path(), "/usr/sbin"])) or ""
     for program in (binary, binary.with_name("cairn"), REDIS):
         if not program.is_file():
             raise HarnessError(f"{program} is missing. Run: make bench-groups")
-    if not twemproxy and arguments.only != "failover":
-        raise HarnessError("nutcracker is missing. Run: tests/setup.sh bench")
+    twemproxy = "" if arguments.only == "failover" else find_twemproxy()
     stop_all_at_exit()
     if arguments.only != "cpu":
         measure_failovers(binary, QUICK_FAILOVER_ROUNDS if arguments.quick else FAILOVER_ROUNDS)

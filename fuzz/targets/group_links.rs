@@ -1,4 +1,5 @@
-//! Fuzz target: what the nodes of a group send each other and store: frames, sessions, and the file of shared values.
+//! Fuzz target: what the nodes of a group send each other and store: frames, replies, sessions, rules, and the file
+//! of shared values.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -15,6 +16,8 @@ use cairn::execution::{CommandLookup, registry, session_state};
 use cairn::net::forwarding::Frame;
 use cairn::persistence::shared_file;
 use cairn::resp::encode_command;
+use cairn::resp::raw_reply::{self, ReplyScanner, Scanned};
+use cairn::store::placement::Rules;
 use libfuzzer_sys::fuzz_target;
 
 const SHARED_FILE: &[u8] = include_bytes!("../../tests/fixtures/shared-v1");
@@ -30,6 +33,17 @@ fn read_frames(mut input: &[u8]) {
         let mut bytes = Vec::new();
         frame.write(channel, &mut bytes);
         assert_eq!(Frame::read(&mut &bytes[..]), Ok(Some((channel, frame))));
+    }
+}
+
+/// A reply must end at the same byte if it arrives in two pieces.
+fn scan_replies(input: &[u8], cut: usize) {
+    let (mut scanner, whole) = (ReplyScanner::default(), ReplyScanner::default().scan(input));
+    if let (Scanned::Partial(used), Scanned::Complete(length)) = (scanner.scan(&input[..cut.min(input.len())]), whole) {
+        assert_eq!(scanner.scan(&input[used..]), Scanned::Complete(length - used));
+    }
+    for item in raw_reply::replies(input).flat_map(raw_reply::items) {
+        assert!(raw_reply::text(item).is_none() || raw_reply::integer(item).is_none());
     }
 }
 
@@ -59,7 +73,11 @@ fn restore_session(input: &[u8]) {
 fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
     let [position, removed, input @ ..] = data else { return };
     read_frames(input);
+    scan_replies(input, usize::from(*position));
     restore_session(input);
+    if let Some(rules) = Rules::decode(&[b"cairn-rules 1\n", input].concat()) {
+        assert!(rules.stored_form().is_none_or(|stored| Rules::decode(stored).as_ref() == Some(&rules)));
+    }
     let (before, rest) = SHARED_FILE.split_at(SHARED_FILE.len() * usize::from(*position) / 255);
     let file = [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat();
     if let Some(shared) = shared_file::decode(&file, Default::default()) {

@@ -107,12 +107,7 @@ impl Coverage {
                 left = left.without(owned);
             }
         }
-        for key in counted_keys {
-            let slot = SlotId::of_key(key);
-            if let Some(assignment) = all.values_mut().find(|assignment| assignment.slots.contains(slot)) {
-                assignment.counted_keys.insert(key.clone());
-            }
-        }
+        all.values_mut().for_each(|assignment| assignment.counted_keys.clone_from(counted_keys));
         left.is_empty().then_some(all)
     }
 

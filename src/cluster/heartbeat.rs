@@ -47,6 +47,7 @@ impl ClusterState {
         self.check_nodes();
         self.check_voters();
         self.check_disk();
+        self.check_routing();
         self.check_moves(self.tick_count.is_multiple_of(TICKS_PER_SECOND));
         self.renew_write_permission();
         self.confirm_loaded_exports();
@@ -323,7 +324,10 @@ impl ClusterState {
         }
         (node.product, node.has_no_log) = (Some(header.product), extensions.has_no_log);
         node.cairn_flags = header.cairn_flags;
-        node.profile = extensions.profile.unwrap_or(node.profile);
+        let old = node.profile;
+        node.profile = extensions.profile.unwrap_or(old);
+        let has_new_routing =
+            (old.needs_routing, old.standalone_ports) != (node.profile.needs_routing, node.profile.standalone_ports);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         if !is_bare(header, extensions) {
             let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
@@ -342,7 +346,7 @@ impl ClusterState {
             changed = true;
         }
         self.changes.config |= changed;
-        self.changes.topology |= changed;
+        self.changes.topology |= changed || has_new_routing;
     }
 
     /// Returns true if the header is outdated: the sender wrote it as a replica, but has since replaced its primary.

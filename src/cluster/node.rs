@@ -93,6 +93,10 @@ pub struct Profile {
     pub is_witness: bool,
     /// True if the disk of the log is nearly full, or the log has failed.
     pub has_little_space: bool,
+    /// True if all nodes must route the requests of `standalone-port`. See [`ClusterState::check_routing`].
+    ///
+    /// [`ClusterState::check_routing`]: super::ClusterState::check_routing
+    pub needs_routing: bool,
     pub standalone_ports: ClientPorts,
     pub sentinel_ports: ClientPorts,
     /// See [`SharedValues::digest`](super::shared::SharedValues::digest).

@@ -33,6 +33,9 @@ pub enum Kind {
     Setting,
     /// The server outside of the cluster that the primary of a group follows. See `engine/cluster/source.rs`.
     Source,
+    /// A script or a rule of a time series has used a key that its command does not name, in the database with this
+    /// number.
+    Undeclared,
     /// The rules of a user. A removed user has no value.
     User,
     /// ACL SAVE. Each node writes its ACL file when it gets a new version.
@@ -40,13 +43,14 @@ pub enum Kind {
 }
 
 /// The order of these words is the order in which values are applied.
-const KINDS: [(Kind, &str); 8] = [
+const KINDS: [(Kind, &str); 9] = [
     (Kind::ScriptFlush, "flush"),
     (Kind::FirstValues, "founded"),
     (Kind::NodeKey, "node"),
     (Kind::Script, "script"),
     (Kind::Setting, "setting"),
     (Kind::Source, "source"),
+    (Kind::Undeclared, "undeclared"),
     (Kind::User, "user"),
     (Kind::UserSave, "usersave"),
 ];

@@ -45,6 +45,8 @@ pub struct Environment {
     pub disk: Disk,
     /// True while this primary takes its data from a server outside of the cluster.
     pub follows_source: bool,
+    /// True if this node has the subscriptions of a client of `standalone-port`.
+    pub has_standalone_subscribers: bool,
 }
 
 impl Environment {

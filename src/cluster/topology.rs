@@ -2,18 +2,19 @@
 //! replaces it, so readers hold a lock only to get the `Arc`.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use super::coverage::Layout;
 use super::moves::MovingSlots;
 use super::node::{NodeKey, flag};
 use super::node_id::NodeId;
-use super::ports::ClientAddress;
+use super::ports::{ClientAddress, ClientPorts};
 use super::state::ClusterState;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
 
 /// Index of a node in [`Topology::nodes`].
-type NodeIndex = u16;
+pub type NodeIndex = u16;
 const NO_OWNER: NodeIndex = NodeIndex::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub struct TopologyNode {
     pub peer_address: ClientAddress,
     pub hostname: String,
     pub is_failed: bool,
+    pub shard_id: NodeId,
+    pub has_standalone_port: bool,
 }
 
 /// The node that runs the requests of `standalone-port`.
@@ -35,8 +38,8 @@ pub enum Primary<'t> {
     Unknown,
     /// This node is in no cluster yet.
     NoCluster,
-    /// Several shards have slots, or slots are moving to a second shard.
-    Several,
+    /// There is no single such node: each node sends each request to the shard of its keys. See `net/routing`.
+    Routed,
 }
 
 /// Who serves a slot, as this node sees it.
@@ -55,8 +58,11 @@ pub struct Topology {
     owners: Box<[NodeIndex; SLOT_COUNT]>,
     migrating_to: BTreeMap<SlotId, NodeIndex>,
     importing_from: BTreeMap<SlotId, NodeIndex>,
-    /// The owners of the slots, up to the second one. Includes [`NO_OWNER`] if a slot has no owner.
-    first_owners: Vec<NodeIndex>,
+    /// The nodes with slots, in the order of their first slots.
+    primaries: Vec<NodeIndex>,
+    is_covered: bool,
+    is_routed: bool,
+    whole_slots: OnceLock<Box<SlotSet>>,
     myself: NodeIndex,
     my_primary: Option<NodeIndex>,
     /// The slots of atomic moves.
@@ -76,14 +82,80 @@ impl Topology {
     }
 
     pub fn primary(&self) -> Primary<'_> {
-        match *self.first_owners {
-            [NO_OWNER] if self.nodes.len() == 1 => Primary::NoCluster,
-            _ if self.first_owners.contains(&NO_OWNER) => Primary::Unknown,
-            [_] if !self.migrating_to.is_empty() || !self.moving.held.is_empty() => Primary::Several,
-            [owner] if owner == self.myself => Primary::Myself,
-            [owner] => Primary::Other(&self.nodes[usize::from(owner)]),
-            _ => Primary::Several,
+        match *self.primaries {
+            _ if self.is_routed => Primary::Routed,
+            [] if self.nodes.len() == 1 => Primary::NoCluster,
+            [owner] if self.is_covered && owner == self.myself => Primary::Myself,
+            [owner] if self.is_covered => Primary::Other(&self.nodes[usize::from(owner)]),
+            _ => Primary::Unknown,
         }
+    }
+
+    pub fn nodes(&self) -> &[TopologyNode] {
+        &self.nodes
+    }
+
+    pub fn myself(&self) -> NodeIndex {
+        self.myself
+    }
+
+    /// Returns the nodes with slots, in the order of their first slots.
+    pub fn primaries(&self) -> &[NodeIndex] {
+        &self.primaries
+    }
+
+    /// Returns true if each slot has an owner.
+    pub fn is_covered(&self) -> bool {
+        self.is_covered
+    }
+
+    pub fn owns_all_slots(&self) -> bool {
+        self.is_covered && self.primaries == [self.myself]
+    }
+
+    /// Returns true if all nodes of all shards serve `standalone-port`. So none of them runs Redis or Valkey.
+    pub fn has_standalone_port(&self) -> bool {
+        let is_serving = |node: &TopologyNode| node.has_standalone_port;
+        let has_data = |node: &&TopologyNode| {
+            self.primaries.iter().any(|primary| self.nodes[usize::from(*primary)].shard_id == node.shard_id)
+        };
+        self.nodes.iter().any(is_serving) && self.nodes.iter().filter(has_data).all(is_serving)
+    }
+
+    /// Returns true if the shard of this node has another node.
+    pub fn has_replica(&self) -> bool {
+        let own = &self.nodes[usize::from(self.myself)];
+        self.nodes.iter().any(|node| node.shard_id == own.shard_id && node.id != own.id)
+    }
+
+    /// Returns this node if it has slots, or else its primary, or else the first node with slots.
+    pub fn nearest_primary(&self) -> Option<NodeIndex> {
+        let own = self.my_primary.unwrap_or(self.myself);
+        self.primaries.contains(&own).then_some(own).or(self.primaries.first().copied())
+    }
+
+    #[inline]
+    pub fn owner_index(&self, slot: SlotId) -> Option<NodeIndex> {
+        Some(self.owners[slot.index()]).filter(|owner| *owner != NO_OWNER)
+    }
+
+    pub fn index_of(&self, id: NodeId) -> Option<NodeIndex> {
+        self.nodes.iter().position(|node| node.id == id).map(|at| at as NodeIndex)
+    }
+
+    /// Returns true if this node owns the slot, and has all its keys.
+    pub fn has_whole_slot(&self, slot: SlotId) -> bool {
+        self.owners[slot.index()] == self.myself
+            && !self.moving.held.contains(slot)
+            && !self.migrating_to.contains_key(&slot)
+    }
+
+    /// Returns the slots for which [`Topology::has_whole_slot`] is true.
+    pub fn whole_slots(&self) -> SlotSet {
+        self.whole_slots
+            .get_or_init(|| Box::new(SlotId::all().filter(|slot| self.has_whole_slot(*slot)).collect()))
+            .as_ref()
+            .clone()
     }
 
     /// Returns true if this node or its primary owns the slot.
@@ -141,6 +213,26 @@ impl Topology {
 }
 
 impl ClusterState {
+    /// Called at each tick. Nodes with several shards keep their subscribers, and get messages through the bus. A
+    /// subscriber cannot move to the primary without a gap. So all nodes go on routing after the second shard has left,
+    /// until the other nodes have no subscribers.
+    pub(super) fn check_routing(&mut self) {
+        let myself = self.myself();
+        let keeps_subscribers = self.environment.has_standalone_subscribers && !myself.has_slots();
+        let needs_routing = myself.profile.standalone_ports != ClientPorts::default()
+            && (self.has_several_shards() || keeps_subscribers && self.is_routing_needed());
+        let needed = std::mem::replace(&mut self.node_mut(self.myself).profile.needs_routing, needs_routing);
+        self.changes.topology |= needed != needs_routing;
+    }
+
+    fn has_several_shards(&self) -> bool {
+        self.nodes().filter(|(_, node)| node.has_slots()).nth(1).is_some()
+    }
+
+    fn is_routing_needed(&self) -> bool {
+        self.nodes().any(|(_, node)| node.profile.needs_routing && !node.is_failed())
+    }
+
     pub fn topology(&self) -> Topology {
         let known: Vec<NodeKey> = self.nodes.keys().copied().collect();
         let index = |key: NodeKey| known.binary_search(&key).map_or(NO_OWNER, |at| at as NodeIndex);
@@ -162,17 +254,33 @@ impl ClusterState {
                 peer_address: ClientAddress { ip: node.address.ip.clone(), ports: self.ports_of(node) },
                 hostname: node.hostname.clone(),
                 is_failed: node.is_failed(),
+                shard_id: node.shard_id,
+                has_standalone_port: node.profile.standalone_ports != ClientPorts::default(),
             }
         };
+        let (mut primaries, mut is_covered) = (Vec::new(), true);
+        for owner in owners.chunk_by(|one, next| one == next).map(|run| run[0]) {
+            is_covered &= owner != NO_OWNER;
+            if owner != NO_OWNER && !primaries.contains(&owner) {
+                primaries.push(owner);
+            }
+        }
+        let migrating_to: BTreeMap<_, _> =
+            self.key_moves.exports().chain(self.exports_of_primary()).map(indexed).collect();
+        let moving = Box::new(self.moving_slots());
+        let is_growing = !migrating_to.is_empty() || !moving.leaving.is_empty();
         Topology {
             nodes: known.iter().map(view).collect(),
-            first_owners: owners.chunk_by(|one, next| one == next).map(|run| run[0]).take(2).collect(),
+            is_routed: primaries.len() > 1 || is_growing || self.is_routing_needed(),
+            primaries,
+            is_covered,
+            whole_slots: OnceLock::new(),
             owners,
-            migrating_to: self.key_moves.exports().chain(self.exports_of_primary()).map(indexed).collect(),
+            migrating_to,
             importing_from: self.key_moves.imports().map(indexed).collect(),
             myself: index(self.myself),
             my_primary: self.my_primary().filter(|_| self.myself().has(flag::REPLICA)).map(index),
-            moving: Box::new(self.moving_slots()),
+            moving,
             is_ok: self.is_ok,
         }
     }

@@ -250,7 +250,7 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
         put_extension(out, extension::OPEN_SLOT, &data);
     }
     if let Some(profile) = &extensions.profile {
-        let mut data = vec![u8::from(profile.is_witness), u8::from(profile.has_little_space)];
+        let mut data = [profile.is_witness, profile.has_little_space, profile.needs_routing].map(u8::from).to_vec();
         for ClientPorts { tcp, tls } in [profile.standalone_ports, profile.sentinel_ports] {
             [tcp, tls].into_iter().for_each(|port| put_u16(&mut data, port));
         }
@@ -418,10 +418,11 @@ impl<'m> FieldReader<'m> {
     }
 
     fn profile(&mut self) -> Option<Profile> {
-        let [is_witness, has_little_space] = self.array()?.map(|byte: u8| byte == 1);
+        let [is_witness, has_little_space, needs_routing] = self.array()?.map(|byte: u8| byte == 1);
         let mut ports = || Some(ClientPorts { tcp: self.u16()?, tls: self.u16()? });
         let (standalone_ports, sentinel_ports) = (ports()?, ports()?);
-        Some(Profile { is_witness, has_little_space, standalone_ports, sentinel_ports, shared_digest: self.u64()? })
+        let shared_digest = self.u64()?;
+        Some(Profile { is_witness, has_little_space, needs_routing, standalone_ports, sentinel_ports, shared_digest })
     }
 
     fn slots(&mut self) -> Option<Arc<SlotSet>> {
@@ -650,6 +651,7 @@ mod tests {
             profile: Some(Profile {
                 is_witness: true,
                 has_little_space: false,
+                needs_routing: true,
                 standalone_ports: ClientPorts { tcp: 1, tls: 2 },
                 sentinel_ports: ClientPorts { tcp: 3, tls: 4 },
                 shared_digest: u64::MAX,

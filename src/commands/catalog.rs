@@ -33,7 +33,7 @@ pub(super) fn change_catalog(
         cx.session.awaits_disk = !cx.session.is_from_primary();
     }
     let new = Arc::new(new);
-    engine.catalog.replace(new.clone());
+    engine.replace_catalog(new.clone());
     cx.worker.stats.dirty.add(1);
     // After a flush of another database, a primary sends its indexes again in the same transaction.
     if cx.in_exec && cx.session.is_from_primary_or_file() {

@@ -168,7 +168,7 @@ fn reply_hello(cx: &mut Cx<'_>) {
     let mode = if cx.is_cluster_mode() { "cluster" } else { "standalone" };
     let id = cx.session.handle.id;
     let proto = cx.session.protocol.number();
-    let role = if cx.engine().is_replica() { "replica" } else { "master" };
+    let role = if cx.engine().is_replica() && !cx.session.is_routed { "replica" } else { "master" };
     let version = cx.config().redis_version.as_str();
     let (zone, reply) = (cx.config().availability_zone.clone(), &mut cx.reply);
     reply.map(7 + usize::from(!zone.is_empty()));

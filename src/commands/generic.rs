@@ -103,9 +103,9 @@ pub fn with_database<'a, R>(
     db: DbIndex,
     work: impl FnOnce(&mut CommandKeyspace<'a>) -> R,
 ) -> R {
-    let selected = std::mem::replace(&mut keyspace.db, db);
+    let selected = (std::mem::replace(&mut keyspace.db, db), std::mem::take(&mut keyspace.known_keys));
     let result = work(keyspace);
-    keyspace.db = selected;
+    (keyspace.db, keyspace.known_keys) = selected;
     result
 }
 
@@ -155,7 +155,7 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
 /// because a replay cannot lock the slots of linked keys.
 fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex, links: Option<&Links>) -> Result<Effect, ReplyError> {
     let (from, to) = (args[1], args[2]);
-    if SlotId::of_key(from) == SlotId::of_key(to) && links.is_none() {
+    if cx.keyspace.placement().slot(from) == cx.keyspace.slot_of(db, to) && links.is_none() {
         return Ok(Effect::Verbatim);
     }
     let is_logged = cx.keyspace.pending_effects.are_logged();
@@ -204,7 +204,11 @@ pub fn move_key(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     let moves = cx.keyspace.exists(key) && (!with_database(&mut cx.keyspace, db, |space| space.exists(key)) || replace);
     if moves && let Some(mut entry) = cx.keyspace.take(key)? {
-        if replace {
+        if cx.keyspace.placement().slot(key) != cx.keyspace.slot_of(db, key) {
+            let mut commands = vec![EffectCommand::new(cx.keyspace.db, &[b"DEL", key])];
+            commands.extend(rebuild_effect(entry.view(), db, key));
+            cx.keyspace.effect = Effect::LogCommands(commands);
+        } else if replace {
             // Only Valkey 9.2 knows the option.
             cx.keyspace.effect.set(db, &[b"DEL", key]);
             cx.keyspace.effect.add(cx.keyspace.db, &args[..3]);
@@ -390,6 +394,8 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if cx.is_cluster_mode() && !cx.session.is_from_primary_or_file() {
         return Err(ReplyError::new("ERR SWAPDB is not allowed in cluster mode"));
+    } else if cx.sees_one_of_several_shards() {
+        return Err(ReplyError::new("ERR SWAPDB is not allowed with several shards"));
     }
     let databases = cx.keyspace.shared_keyspace().database_count();
     let mut reader = ArgumentReader::from(args, 1);
@@ -397,6 +403,12 @@ pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let second = reader.next_i32_or(ReplyError::new("ERR invalid second DB index"));
     let (first, second) = (reader.check_database(first, databases), reader.check_database(second, databases));
     reader.finish()?;
+    let rules = cx.engine().keyspace.rules.load();
+    let [first_rules, second_rules] =
+        [first, second].map(|db| rules.of_database(db).iter().map(|it| (&it.prefix, it.slot)));
+    if !first_rules.eq(second_rules) {
+        return Err(ReplyError::new("ERR SWAPDB needs databases with the same rules. See cairn cluster keep-together"));
+    }
     // `swap` adds an effect for each slot.
     cx.keyspace.effect = Effect::Commands(Vec::new());
     cx.keyspace.swap(first, second);

@@ -61,6 +61,9 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Passes the request to the connection, which replies and then sends the replication stream.
 fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
+    if cx.session.is_standalone() && cx.engine().cluster.is_routed() {
+        return Err(ReplyError::new("ERR With several shards, a replica must connect to the port of one primary"));
+    }
     if cx.in_exec {
         return Err(PsyncError::InTransaction.into());
     }

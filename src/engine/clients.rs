@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, At
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
+use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
@@ -29,6 +30,7 @@ pub use self::kind::ClientKind;
 use self::mailbox::{ConnectionRequests, Mailbox, Message, MessageBuffer, SocketWriter};
 use self::state::AtomicState;
 pub use self::state::ClientState;
+use crate::base::random;
 use crate::metrics::Counter;
 use crate::metrics::stats::PipelineCounts;
 use crate::resp::Protocol;
@@ -100,6 +102,10 @@ pub mod flag {
     pub const FORWARDED: u32 = 1 << 23;
     /// The client is a node of the cluster, and has logged in with its key.
     pub const NODE: u32 = 1 << 24;
+    /// This node sends the requests of the client to the shards. See `net/routing`.
+    pub const ROUTED: u32 = 1 << 25;
+    /// The connection runs the requests of a routed client for the slots of this node.
+    pub const SHARD_SESSION: u32 = 1 << 26;
 }
 
 /// The keys that a client watches, for INFO and CLIENT LIST.
@@ -114,6 +120,8 @@ pub struct WatchSummary {
 /// The part of a client that other threads can access.
 pub struct ClientHandle {
     pub id: u64,
+    /// The id that commands show. A shard session has that of its client.
+    pub shown_id: u64,
     pub peer: Peer,
     pub file_descriptor: i32,
     pub worker: usize,
@@ -226,6 +234,7 @@ impl ClientHandle {
         let flags = if matches!(peer, Peer::Unix { .. }) { flag::UNIX_SOCKET } else { 0 };
         ClientHandle {
             id,
+            shown_id: id,
             peer,
             file_descriptor,
             worker,
@@ -320,8 +329,16 @@ impl ClientHandle {
         }
     }
 
+    /// Returns true for the connection that a client of `standalone-port` sees as its own. With another node in between,
+    /// a client has two connections.
+    pub fn is_standalone_client(&self) -> bool {
+        self.has_flag(flag::STANDALONE) && !self.has_flag(flag::FORWARDED | flag::SHARD_SESSION)
+    }
+
+    /// Returns the protocol of messages. A router must be able to tell them from replies.
     pub fn protocol_version(&self) -> Protocol {
-        if self.protocol.load(Ordering::Relaxed) == 3 { Protocol::Resp3 } else { Protocol::Resp2 }
+        let has_pushes = self.protocol.load(Ordering::Relaxed) == 3 || self.has_flag(flag::SHARD_SESSION);
+        if has_pushes { Protocol::Resp3 } else { Protocol::Resp2 }
     }
 
     /// Sets the waker of the connection's task. Called once, by this task.
@@ -443,6 +460,9 @@ impl ClientHandle {
     }
 }
 
+/// Comes before each line of MONITOR for a shard session.
+pub const MONITOR_PUSH: &[u8] = b">1\r\n";
+
 /// A client counts as active for this time after its last request.
 const ACTIVE_MS: u64 = 512;
 
@@ -475,6 +495,12 @@ pub struct Clients {
 impl Clients {
     pub fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Lets the ids begin at a random number, so that the clients of different nodes have different ids. They stay
+    /// below 2^53, which JavaScript can hold.
+    pub fn use_cluster_wide_ids(&self) {
+        self.last_id.store(random::below(1 << 20) << 32, Ordering::Relaxed);
     }
 
     pub fn count(&self) -> usize {
@@ -527,7 +553,7 @@ impl Clients {
             let watched = client.watched.lock();
             key_hashes.extend(watched.key_hashes.iter().copied());
             census.watching += usize::from(!watched.key_hashes.is_empty());
-            census.blocked += usize::from(client.has_flag(flag::BLOCKED));
+            census.blocked += usize::from(client.has_flag(flag::BLOCKED) && !client.has_flag(flag::SHARD_SESSION));
             census.subscribed += usize::from(client.kind() == ClientKind::Subscriber);
             census.active += usize::from(now_ms < client.last_active_ms.load(Ordering::Relaxed) + ACTIVE_MS);
         }
@@ -558,11 +584,15 @@ impl Clients {
         self.monitor_count.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a line to all clients in MONITOR mode.
-    pub fn feed_monitors(&self, line: String) {
-        let message = Message::raw(line);
-        for monitor in self.monitors.lock().iter() {
-            monitor.send(&message);
+    /// Sends a line to all clients in MONITOR mode. A routed client gets it only as a push message of a primary.
+    pub fn feed_monitors(&self, line: String, is_replica: bool) {
+        let line = Bytes::from(line);
+        for monitor in self.monitors.lock().iter().filter(|monitor| !monitor.has_flag(flag::ROUTED)) {
+            match monitor.has_flag(flag::SHARD_SESSION) {
+                false => monitor.send(&Message::raw(line.clone())),
+                true if is_replica => {}
+                true => monitor.send(&Message::raw([MONITOR_PUSH, &line].concat())),
+            }
         }
     }
 }

@@ -21,6 +21,7 @@ pub mod actions;
 pub mod bus_outbox;
 pub mod foreign_keys;
 pub mod migration;
+pub mod relay;
 pub mod role;
 pub mod shared;
 pub mod slot_change;
@@ -74,6 +75,10 @@ pub struct Cluster {
     is_topology_new: AtomicBool,
     /// True if the topology has [`Primary::Myself`]. Changes only while `topology` is locked.
     has_all_slots: AtomicBool,
+    /// Number of topologies so far.
+    topology_count: AtomicU64,
+    /// True if the topology has [`Primary::Routed`], and this node has a `standalone-port`.
+    is_routed: AtomicBool,
     /// Notifies all waiters of each new topology.
     pub topology_changed: Notify,
     /// Does not change after the start.
@@ -118,9 +123,9 @@ pub type BusDelay<'a> = RwLockWriteGuard<'a, ()>;
 impl Cluster {
     /// Turns cluster mode on. Called once, before the server accepts clients.
     pub fn start(&self, state: ClusterState, driver: Box<dyn ClusterDriver>) {
-        self.publish_topology(state.topology());
         let has_standalone_port = state.myself().profile.standalone_ports != ClientPorts::default();
         self.has_standalone_port.store(has_standalone_port, Ordering::Relaxed);
+        self.publish_topology(state.topology());
         *self.state.lock() = Some(Box::new(state));
         // `set` cannot fail, because the driver is set only once.
         let _ = self.driver.set(driver);
@@ -142,11 +147,26 @@ impl Cluster {
         self.has_all_slots.load(Ordering::Acquire)
     }
 
+    /// Returns true if each node routes the requests of its `standalone-port`.
+    #[inline]
+    pub fn is_routed(&self) -> bool {
+        self.is_routed.load(Ordering::Acquire)
+    }
+
+    /// Changes with each new topology. Read it before the topology.
+    #[inline]
+    pub fn topology_count(&self) -> u64 {
+        self.topology_count.load(Ordering::Acquire)
+    }
+
     fn publish_topology(&self, new: Topology) {
         let mut topology = self.topology.write();
+        let is_routed = new.primary() == Primary::Routed && self.has_standalone_port.load(Ordering::Relaxed);
+        self.is_routed.store(is_routed, Ordering::Release);
         self.has_all_slots.store(new.primary() == Primary::Myself, Ordering::Release);
         *topology = Some(Arc::new(new));
         self.is_topology_new.store(true, Ordering::Release);
+        self.topology_count.fetch_add(1, Ordering::Release);
         self.topology_changed.notify_waiters();
     }
 
@@ -295,6 +315,7 @@ impl Engine {
         Environment {
             disk,
             follows_source: self.cluster.source.lock().is_some(),
+            has_standalone_subscribers: self.pubsub.has_standalone_subscribers(),
             now_ms: clock::steady_ms(),
             unix_ms: clock::unix_ms(),
             replication_id,
@@ -447,24 +468,23 @@ impl Engine {
         }
         for client in self.clients.all() {
             let is_standalone = client.has_flag(flag::STANDALONE);
-            let is_lost = |slot: &SlotId| match is_standalone {
+            let is_lost = |slot: &SlotId| match is_standalone && !client.has_flag(flag::SHARD_SESSION) {
                 true => topology.primary() != Primary::Myself,
                 false => !topology.is_ok || !may_serve(&topology, *slot),
             };
             if let Some(blocked) = client.blocked_on_keys.lock().clone()
-                && blocked.call.slots.first().is_some_and(is_lost)
+                && blocked.call.slots.iter().any(is_lost)
             {
                 blocked.cancel_for_redirect();
             }
             if is_standalone {
                 client.wake();
-            }
-            if client.subscription_counts[SubscriptionKind::ShardChannel as usize].load(Ordering::Relaxed) > 0 {
+            } else if client.subscription_counts[SubscriptionKind::ShardChannel as usize].load(Ordering::Relaxed) > 0 {
                 client.send_request(|requests| requests.check_shard_channels = true);
             }
         }
         let served = SlotId::all().filter(|slot| may_serve(&topology, *slot));
-        self.tracking.set_served_slots(&self.clients, served.collect());
+        self.tracking.set_served_slots(&self.clients, served.collect(), &self.keyspace.rules.load());
     }
 
     /// Returns those of `slots` that have keys on this node.

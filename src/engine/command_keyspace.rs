@@ -41,7 +41,7 @@ use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::shared_string::SharedString;
 use crate::store::{
-    DbIndex, DbMut, Entry, Keyspace, RemovedEntry, SlotGuard, StoredEntry, StoredEntryMut, StringEncoding,
+    DbIndex, DbMut, Entry, Keyspace, Placement, RemovedEntry, SlotGuard, StoredEntry, StoredEntryMut, StringEncoding,
     UnreadableValue, ValueType,
 };
 
@@ -126,6 +126,8 @@ pub struct CommandKeyspace<'a> {
     stats: &'a WorkerStats,
     pub known_keys: KnownKeys,
     pub db: DbIndex,
+    /// The slot of all keys, whatever the rules say.
+    pub fixed_slot: Option<SlotId>,
     pub expiry_time: ExpiryTime,
     /// Current Unix time in milliseconds. Relative expiry times are added to it. It is also set during a replay.
     pub wall_ms: u64,
@@ -167,6 +169,7 @@ impl<'a> CommandKeyspace<'a> {
             stats,
             known_keys: KnownKeys::default(),
             db,
+            fixed_slot: None,
             expiry_time: ExpiryTime::Now(now_ms),
             wall_ms: now_ms,
             exec_time_us: None,
@@ -236,9 +239,21 @@ impl<'a> CommandKeyspace<'a> {
         self.shared_keyspace
     }
 
+    /// Returns the placement in the selected database.
+    #[inline(always)]
+    pub fn placement(&self) -> Placement<'a> {
+        self.fixed_slot.map_or_else(|| self.shared_keyspace.placement(self.db), Placement::Fixed)
+    }
+
+    pub fn slot_of(&self, db: DbIndex, key: &[u8]) -> SlotId {
+        self.placement().in_database(db).slot(key)
+    }
+
     #[inline]
     pub fn locate(&self, key: &[u8]) -> KeyLocation {
-        self.known_keys.find(key).unwrap_or_else(|| KeyLocation::new(self.shared_keyspace, key))
+        let compute =
+            || KeyLocation { slot: self.placement().slot(key), hash: self.shared_keyspace.hasher().hash(key) };
+        self.known_keys.find(key).unwrap_or_else(compute)
     }
 
     // ---- finding ------------------------------------------------------------------------------------------------
@@ -687,7 +702,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Returns the type of a key in a locked slot, or `None` if the key does not exist or has expired. Changes nothing.
     pub fn value_type(&mut self, db: DbIndex, key: &[u8]) -> Option<ValueType> {
-        let (slot, hash) = (SlotId::of_key(key), self.shared_keyspace.hasher().hash(key));
+        let (slot, hash) = (self.slot_of(db, key), self.shared_keyspace.hasher().hash(key));
         let now_ms = self.now_ms();
         let db = self.slots.slot(slot).db(db)?;
         let entry = db.entry(db.find(hash, key)?);

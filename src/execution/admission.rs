@@ -83,7 +83,10 @@ impl Admission<'_> {
     #[inline]
     pub fn admit_request(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), Refusal> {
         self.check_request(session, command, args).map_err(Refusal::Request)?;
-        self.check_resources(Purpose::Run, session, command, args)?;
+        // The state of this node does not concern the data of a routed client.
+        if !session.is_routed || self.worker.engine.scripting.busy.is_busy() {
+            self.check_resources(Purpose::Run, session, command, args)?;
+        }
         if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
             let name = command.full_name.as_str();
             let text = format!(

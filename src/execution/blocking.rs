@@ -106,15 +106,14 @@ impl Cx<'_> {
             return Ok(());
         }
         let mut slots = SmallVec::new();
-        add_slots(self.command, request.retry_args, &mut slots);
+        add_slots(self.keyspace.placement(), self.command, request.retry_args, &mut slots);
         slots.sort_unstable();
         slots.dedup();
-        let to_vecs = |parts: &[&[u8]]| parts.iter().map(|part| part.to_vec()).collect();
         let blocked_call = BlockedCall {
             client: self.session.handle.clone(),
             command: self.command.id.0,
-            arguments: to_vecs(request.retry_args),
-            keys: to_vecs(request.keys),
+            arguments: request.retry_args.iter().map(|argument| argument.to_vec()).collect(),
+            keys: request.keys.iter().map(|key| (self.keyspace.locate(key).slot, key.to_vec())).collect(),
             multi_slot_wait: (slots.len() > 1).then(|| self.engine().multi_slot_waits.add()),
             slots: slots.into_iter().collect(),
             value_type: request.value_type,
@@ -154,7 +153,7 @@ pub fn serve_blocked_clients(cx: &mut Cx<'_>) -> Vec<ReadyKey> {
     let mut unserved_keys = Vec::new();
     let mut ready = VecDeque::from(cx.keyspace.notifications.take_ready_keys());
     while let Some(ready_key) = ready.pop_front() {
-        let is_locked = cx.keyspace.slots.is_locked(SlotId::of_key(&ready_key.key));
+        let is_locked = cx.keyspace.slots.is_locked(cx.keyspace.slot_of(ready_key.db, &ready_key.key));
         if !is_locked || serve_key(cx, &ready_key, &mut 0).is_some() {
             unserved_keys.push(ready_key);
         }
@@ -207,9 +206,10 @@ fn earlier_client(cx: &mut Cx<'_>, blocked: &BlockedClient) -> Option<Arc<Blocke
         // Reading a stream takes no data from other clients.
         return None;
     }
-    call.keys.iter().find_map(|key| {
+    // After a change of the rules, a client has stopped waiting, and its keys can have other slots.
+    call.keys.iter().filter(|_| blocked.is_waiting()).find_map(|(id, key)| {
         cx.keyspace.value_type(call.db, key).filter(|kind| *kind == call.value_type)?;
-        let blocked_clients = cx.keyspace.slots.slot(SlotId::of_key(key)).blocked_clients()?;
+        let blocked_clients = cx.keyspace.slots.slot(*id).blocked_clients()?;
         let mut after = 0;
         loop {
             let queued =
@@ -230,7 +230,7 @@ fn earlier_client(cx: &mut Cx<'_>, blocked: &BlockedClient) -> Option<Arc<Blocke
 pub fn serve_after_unlock(worker: &Worker, lookup: &CommandLookup, keys: Vec<ReadyKey>) {
     let mut keys = VecDeque::from(keys);
     while let Some(ready_key) = keys.pop_front() {
-        let key_slot = SlotId::of_key(&ready_key.key);
+        let key_slot = worker.engine.keyspace.placement(ready_key.db).slot(&ready_key.key);
         let (mut slots, mut after) = (SmallVec::from_slice(&[key_slot]), 0);
         loop {
             let before = after;
@@ -303,7 +303,8 @@ fn next_client(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option
         let _ = cx.keyspace.propagate();
     }
     let kind = cx.keyspace.value_type(ready_key.db, &ready_key.key);
-    let blocked_clients = cx.keyspace.slots.slot(SlotId::of_key(&ready_key.key)).blocked_clients()?;
+    let id = cx.keyspace.slot_of(ready_key.db, &ready_key.key);
+    let blocked_clients = cx.keyspace.slots.slot(id).blocked_clients()?;
     if kind.is_none() && !blocked_clients.has_nokey_clients(ready_key.db, &ready_key.key) {
         return None;
     }

@@ -59,6 +59,12 @@ impl<'a> Cx<'a> {
         self.config().cluster_enabled && !self.session.is_standalone()
     }
 
+    /// Returns true if the client expects all keys of a cluster, and this node has only some slots.
+    pub fn sees_one_of_several_shards(&self) -> bool {
+        let cluster = &self.engine().cluster;
+        self.session.is_standalone() && cluster.is_routed() && cluster.topology().is_some_and(|it| !it.owns_all_slots())
+    }
+
     pub fn config(&self) -> &'a Arc<Config> {
         self.worker.config()
     }

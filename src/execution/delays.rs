@@ -49,6 +49,8 @@ pub enum DelayReason {
     Yield,
     /// The last command has blocked the client. `Session::blocked_on` contains the condition.
     Blocked,
+    /// The request comes from `standalone-port`, and its connection must find the node that runs it.
+    Elsewhere,
 }
 
 /// Whether a request only reads the data set, or may change it.
@@ -154,7 +156,14 @@ impl BatchRunner<'_> {
         {
             return Some(DelayReason::Throttle { delay_ms });
         }
-        if restrictions & restriction::BUS_FULL != 0 && may_publish(self.worker, session, request) {
+        let relays_events = || {
+            self.worker.writes_have_events()
+                && self.engine.cluster.is_routed()
+                && !session.must_obey()
+                && (request.command.has(RUNS_QUEUE) || may_write(self.worker, request.command, request.args))
+        };
+        if restrictions & restriction::BUS_FULL != 0 && (may_publish(self.worker, session, request) || relays_events())
+        {
             return Some(DelayReason::OutputFull { delay_ms: BUS_RETRY_MS });
         }
         // While a script is busy, clients do not queue for slots, because they get a BUSY error.
@@ -216,7 +225,7 @@ impl BatchRunner<'_> {
         let is_cluster_up = || self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true);
         let can_retry = !session.cannot_be_delayed();
         NotRun::Delayed(match refusal {
-            Refusal::ClusterDown | Refusal::ReadOnlyReplica | Refusal::StaleReplica if session.is_standalone() => {
+            Refusal::ClusterDown | Refusal::ReadOnlyReplica | Refusal::StaleReplica if session.expects_all_slots() => {
                 NO_PRIMARY
             }
             Refusal::HandingOver if can_retry => HANDOVER,
@@ -225,6 +234,7 @@ impl BatchRunner<'_> {
             Refusal::Loading if self.may_wait_for_load(session) => SLOTS_BUSY,
             Refusal::ReadOnlyReplica | Refusal::StaleReplica if self.engine.is_becoming_primary() => SLOTS_BUSY,
             Refusal::ClusterDown | Refusal::ClusterDownForWrites if can_retry && is_cluster_up() => SLOTS_BUSY,
+            _ if session.is_shard_session() && refusal.depends_on_node() => DelayReason::Elsewhere,
             _ => return NotRun::Refused(refusal),
         })
     }

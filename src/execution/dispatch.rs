@@ -17,14 +17,14 @@ use super::execute::Output;
 use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
-use super::redirect::{self, Redirect};
+use super::redirect::{self, Redirect, RedirectKind};
 use super::refusal::Refusal;
 use super::registry::Command;
 use super::replication::copy_check;
 use super::replication::relay;
 use super::request::{Request, RequestBatch};
 use super::spec::{ADMIN, ASKS, RUNS_QUEUE};
-use super::statistics;
+use super::{spread, statistics};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientState;
 use crate::engine::clients::origin::Origin;
@@ -120,7 +120,7 @@ impl Executor {
             && let KeyPositions::One(at) = command.key_positions
             && let Some(key) = args.get(usize::from(at))
         {
-            self.announced_keys.push((db, KeyLocation::new(&self.worker.engine.keyspace, key)));
+            self.announced_keys.push((db, KeyLocation::new(&self.worker.engine.keyspace, db, key)));
         }
     }
 
@@ -162,6 +162,15 @@ impl Executor {
         self.requests = resolved;
         self.worker.flush_notifications(session, out);
         progress
+    }
+
+    /// Runs one request on this node, although its client is routed. Returns false if it must wait.
+    pub fn run_for_router(&mut self, session: &mut Session, args: &[&[u8]], out: &mut Vec<u8>) -> bool {
+        let is_routed = std::mem::take(&mut session.is_routed);
+        let progress =
+            self.run(session, &RequestBatch { arguments: args, request_ends: &[args.len()], raw: None }, out);
+        session.is_routed = is_routed;
+        progress.completed == 1
     }
 
     /// Serves the clients blocked on these keys. Used if the thread that changed the keys could not do this itself. If
@@ -240,7 +249,7 @@ impl<'e> BatchRunner<'e> {
             session.refresh_user(&self.engine.users);
         }
         self.engine.check_write_permission();
-        if session.is_standalone() && !self.engine.serves_standalone_clients() {
+        if session.expects_all_slots() && !self.engine.serves_standalone_clients() {
             return Some(BatchProgress { completed: 0, delay_reason: Some(NO_PRIMARY) });
         }
         let (mut started, mut slice_ns) = (clock::raw_ticks(), 0);
@@ -353,6 +362,14 @@ impl<'e> BatchRunner<'e> {
             Ok(request) => match self.admit(session, request) {
                 Err(not_run) => Err(not_run),
                 Ok(()) if request.is_for_queue(session) => self.enqueue(session, request, out),
+                // During a busy script, such a request gets the error BUSY.
+                Ok(())
+                    if session.is_routed
+                        && !self.during_busy_script
+                        && !spread::runs_here(session, request.command) =>
+                {
+                    Err(NotRun::Delayed(DelayReason::Elsewhere))
+                }
                 Ok(()) => {
                     let output = Output { bytes: out, reply_start: &mut before };
                     self.execute(session, request, resolved.bytes, output, shared_guard, started)
@@ -362,6 +379,10 @@ impl<'e> BatchRunner<'e> {
         let ended = match result {
             Ok(ended) => ended,
             Err(NotRun::Delayed(reason)) => return Err(reason),
+            Err(NotRun::Redirected(redirect)) if session.is_shard_session() => {
+                session.next_node = Some(Box::new((redirect.node.id, redirect.kind == RedirectKind::Ask)));
+                return Err(DelayReason::Elsewhere);
+            }
             Err(NotRun::Redirected(redirect)) => {
                 let error = redirect.reply(self.engine, &session.handle);
                 self.reject_request(session, &resolved.command, args, &error, true, out)

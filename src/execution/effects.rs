@@ -56,7 +56,7 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
         Effect::Commands(commands) => match &commands[..] {
             [only] if !has_new_name(only) && cx.keyspace.pending_effects.has_reserved(only.log_bytes()) => {
                 let args: SmallVec<[&[u8]; 8]> = only.arguments().collect();
-                propagate_one(cx, SlotId::of_key(args[only.key_index]), only.db, &args)
+                propagate_one(cx, cx.keyspace.slot_of(only.db, args[only.key_index]), only.db, &args)
             }
             _ => {
                 if cx.keyspace.pending_effects.are_replicated() {
@@ -108,8 +108,9 @@ pub fn add_replica_command(cx: &mut Cx<'_>, command: &[&[u8]]) {
 /// Returns true if a command that computes `target` from `sources` must propagate its result instead of itself. The log
 /// of a slot cannot read other slots. And a replay would see an expired source that this command has kept.
 pub fn must_propagate_result(cx: &Cx<'_>, target: &[u8], sources: &[&[u8]]) -> bool {
-    let slot = SlotId::of_key(target);
-    cx.keyspace.on_expired != OnExpired::Remove || sources.iter().any(|source| SlotId::of_key(source) != slot)
+    let placement = cx.keyspace.placement();
+    let slot = placement.slot(target);
+    cx.keyspace.on_expired != OnExpired::Remove || sources.iter().any(|source| placement.slot(source) != slot)
 }
 
 /// Returns the error for a change that the log did not accept.
@@ -163,7 +164,7 @@ fn slot_of_whole_call(cx: &mut Cx<'_>, args: &[&[u8]]) -> Option<SlotId> {
         }
         _ => {
             let mut slots = SmallVec::new();
-            keys::add_slots(cx.command, args, &mut slots);
+            keys::add_slots(cx.keyspace.placement(), cx.command, args, &mut slots);
             slots.dedup();
             let [slot] = slots[..] else { panic!("the effect of {} is not in exactly one slot", cx.command.full_name) };
             Some(slot)

@@ -93,6 +93,7 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(match rerun {
                 Rerun::ReplyMemory => reply_memory::RETRY,
                 Rerun::NextStep => index_waits::NEXT_STEP,
+                Rerun::Elsewhere => super::delays::DelayReason::Elsewhere,
                 Rerun::MissedSlot => {
                     session.reserve_slots(&self.worker.engine).reserve_all_slots();
                     SLOTS_BUSY
@@ -158,8 +159,9 @@ impl<'e> BatchRunner<'e> {
             RequiredSlots::All => self.lock_all_slots(cx, request, shared_guard, exclusive_guard),
         };
         if !locked && (!busy.load(Ordering::Acquire) || command.has(ALLOW_BUSY)) {
-            if let Some(location) = request.key_location.filter(|_| shared_guard.is_some()) {
-                cx.session.reserve_slots(&self.worker.engine).reserve_slots(location.slot, &[location.slot]);
+            if request.key_location.is_some() && shared_guard.is_some() {
+                let slot = cx.keyspace.locate(request.single_key()).slot;
+                cx.session.reserve_slots(&self.worker.engine).reserve_slots(slot, &[slot]);
             }
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }

@@ -25,14 +25,14 @@ pub fn publish_events(cx: &mut Cx<'_>) {
     }
     let (enabled_events, mut events) =
         (cx.keyspace.notifications.enabled_events, cx.keyspace.notifications.take_events());
-    if !engine.pubsub.may_have_event_subscribers() {
+    if !engine.may_have_event_subscribers() {
         events.clear();
     }
     if !cx.in_exec || !events.is_empty() {
         engine.tracking.broadcast(changed_keys, wakes, &engine.clients, &engine.users);
     }
     for event in events {
-        notify::publish(&engine.pubsub, enabled_events, event.db, event.name, &event.key, &event.fields, wakes);
+        notify::publish(engine, enabled_events, event.db, event.name, &event.key, &event.fields, wakes);
     }
 }
 
@@ -53,7 +53,8 @@ pub fn track_reads(cx: &mut Cx<'_>, args: &[&[u8]]) {
         }
     }
     // CLIENT CACHING applies only to the next command or transaction.
-    let is_kept = cx.command.parent.is_some_and(|parent| super::registry::by_id(parent).has(KEEPS_CACHING));
+    let is_kept = cx.command.has(KEEPS_CACHING)
+        || cx.command.parent.is_some_and(|parent| super::registry::by_id(parent).has(KEEPS_CACHING));
     if cx.session.transaction.is_none() && !cx.in_exec && !is_kept {
         tracking.has_caching_override = false;
     }

@@ -6,9 +6,12 @@
 
 use smallvec::SmallVec;
 
+use super::queue;
 use super::registry::Command;
+use super::spec::Databases;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
+use crate::store::{DbIndex, Placement};
 
 /// Bits of `KeySpec::flags` and `KeyRef::flags`.
 pub type KeyFlags = u16;
@@ -161,16 +164,28 @@ pub struct KeyRange {
 
 /// Appends the slot of each key of a call to `slots`, in the order of the arguments. If the keys are invalid, appends
 /// nothing. The handler then returns the error.
-pub fn add_slots(command: &Command, args: &[&[u8]], slots: &mut SmallVec<[SlotId; 16]>) {
+pub fn add_slots(placement: Placement<'_>, command: &Command, args: &[&[u8]], slots: &mut SmallVec<[SlotId; 16]>) {
+    let start = slots.len();
     match command.key_positions {
         KeyPositions::None => {}
         KeyPositions::Variable => {
             let mut found = KeyRefs::new();
             if find_keys(command, args, &mut found).is_ok() {
-                slots.extend(found.iter().map(|key| SlotId::of_key(args[key.index as usize])));
+                slots.extend(found.iter().map(|key| placement.slot(args[key.index as usize])));
             }
         }
-        positions => slots.extend(positions.indexes(args.len()).map(|at| SlotId::of_key(args[at]))),
+        positions => slots.extend(positions.indexes(args.len()).map(|at| placement.slot(args[at]))),
+    }
+    // MOVE and COPY write their last key in another database, which can have other rules.
+    if let Databases::AlsoNamed(find) = command.spec.databases
+        && let Some(key) = command.key_positions.indexes(args.len()).last()
+    {
+        for db in find(args).into_iter().filter_map(|at| queue::selected_database(args.get(at)?, DbIndex::MAX)) {
+            let slot = placement.in_database(db).slot(args[key]);
+            if !slots[start..].contains(&slot) {
+                slots.push(slot);
+            }
+        }
     }
 }
 

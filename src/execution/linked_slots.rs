@@ -15,12 +15,11 @@ use super::registry::Command;
 use super::required_slots::{RequiredSlots, has_missed_slot, slots_with_serial_lock};
 use super::spec::{CommandGroup, FOLLOWS_LINKS};
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
-use crate::store::SlotState;
+use crate::store::{Placement, SlotState};
 
 /// TS.ALTER without options changes nothing. A primary sends it as a marker when a command has written to a slot that
 /// is not in its arguments. A rewind cannot undo such a write.
@@ -28,6 +27,10 @@ pub const LINKED_WRITE_MARKER: &str = "TS.ALTER";
 
 const WAIT_MS_MAX: u64 = 1000;
 const BUSY: ReplyError = ReplyError::new("TRYAGAIN The source or a destination of this time series is busy");
+
+const SPLIT_LINK: ReplyError = ReplyError::new(
+    "CROSSSLOT With several shards, a time series and its destinations need a common hash tag, or cairn cluster keep-together",
+);
 
 impl Command {
     /// Returns true for the commands that often follow links. RENAME rarely does.
@@ -50,7 +53,7 @@ pub(super) fn for_request(
     if engine.cluster.keeps_slots_apart() {
         None
     } else if cannot_run_again(session) {
-        Some(slots_with_serial_lock(command, args))
+        Some(slots_with_serial_lock(engine.keyspace.placement(session.db), command, args))
     } else {
         has_missed_slot(session).then_some(RequiredSlots::All)
     }
@@ -64,17 +67,28 @@ pub(super) fn needs_serial_lock(engine: &Engine, session: &Session, command: &Co
 
 impl Engine {
     /// Returns true if a rule can link these keys: they differ, and in a cluster they have the same slot.
-    pub fn may_link(&self, key: &[u8], other: &[u8]) -> bool {
-        key != other && (!self.cluster.keeps_slots_apart() || SlotId::of_key(key) == SlotId::of_key(other))
+    pub fn may_link(&self, placement: Placement<'_>, key: &[u8], other: &[u8]) -> bool {
+        key != other && (!self.cluster.keeps_slots_apart() || placement.slot(key) == placement.slot(other))
     }
 }
 
 impl Cx<'_> {
+    pub fn may_link(&self, key: &[u8], other: &[u8]) -> bool {
+        self.engine().may_link(self.keyspace.placement(), key, other)
+    }
+
+    /// Fails if a later move could separate the keys of a new link.
+    pub fn check_new_link(&self, key: &[u8], other: &[u8]) -> CommandResult {
+        let placement = self.keyspace.placement();
+        let is_split = self.sees_one_of_several_shards() && placement.slot(key) != placement.slot(other);
+        if is_split { Err(SPLIT_LINK) } else { Ok(()) }
+    }
+
     /// Locks the slot of a linked key. The command must not have changed anything yet. If this fails, the command must
     /// return the error.
     pub fn lock_linked_key(&mut self, key: &[u8]) -> CommandResult {
         assert!(self.command.has(FOLLOWS_LINKS), "the row of the command has the flag");
-        let (engine, id, slots) = (self.engine(), SlotId::of_key(key), &mut self.keyspace.slots);
+        let (engine, id, slots) = (self.engine(), self.keyspace.placement().slot(key), &mut self.keyspace.slots);
         let mut end_ms = None;
         let mut is_early = || clock::steady_ms() < *end_ms.get_or_insert_with(|| clock::steady_ms() + WAIT_MS_MAX);
         let is_locked = if slots.is_locked(id) {
@@ -93,6 +107,9 @@ impl Cx<'_> {
         if !is_locked || !has_waited && slots.slot(id).state().has(SlotState::MIGRATING) {
             slots.rerun = (!self.in_exec).then_some(Rerun::MissedSlot);
             return Err(BUSY);
+        }
+        if slots.slot(id).state().has(SlotState::NOT_OWNED) && !self.session.must_obey() && !engine.is_replica() {
+            return Err(SPLIT_LINK);
         }
         if slots.slot(id).state().has(SlotState::REFUSED) { engine.slots.require_intact(id) } else { Ok(()) }
     }

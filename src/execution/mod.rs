@@ -45,6 +45,7 @@ pub(crate) mod shared_replies;
 pub mod slot_filter;
 mod slot_locks;
 pub mod spec;
+pub mod spread;
 pub mod statistics;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;

@@ -44,7 +44,7 @@ impl<'c, 'a> PanicGuard<'c, 'a> {
     /// memory, but not in the log. Without a log, the slots stay as they are, because a restart could not load them.
     fn refuse_slots(&mut self) {
         let mut slots: SmallVec<[SlotId; 16]> = SmallVec::new();
-        keys::add_slots(self.command, self.args, &mut slots);
+        keys::add_slots(self.cx.keyspace.placement(), self.command, self.args, &mut slots);
         if slots.is_empty() {
             slots = self.cx.keyspace.slots.touched_slots();
         }

@@ -74,7 +74,7 @@ impl<'b> Prefetcher<'b> {
 
     #[inline(always)]
     pub fn add_key(&mut self, db: DbIndex, key: &[u8]) -> KeyLocation {
-        let location = KeyLocation::new(self.keyspace, key);
+        let location = KeyLocation::new(self.keyspace, db, key);
         self.add_location(db, location);
         location
     }

@@ -3,7 +3,7 @@
 use super::registry::{self, Command, CommandId};
 use crate::base::number::parse_i64;
 use crate::engine::clients::session::{QueuedCommand, Session};
-use crate::store::DbIndex;
+use crate::store::{DbIndex, Keyspace};
 
 /// Returns the command and the arguments of a queued request.
 pub(super) fn request_of(queued: &QueuedCommand) -> (&'static Command, Vec<&[u8]>) {
@@ -17,6 +17,20 @@ pub(super) fn command_of(queued: &QueuedCommand) -> &'static Command {
 /// Returns the queued commands with their arguments. Outside a transaction, there are none.
 pub(super) fn requests(session: &Session) -> impl Iterator<Item = (&'static Command, Vec<&[u8]>)> {
     entries(session).map(request_of)
+}
+
+/// Like [`requests`], with the database in which each command will run.
+pub(super) fn requests_with_databases<'s>(
+    session: &'s Session,
+    keyspace: &Keyspace,
+) -> impl Iterator<Item = (DbIndex, &'static Command, Vec<&'s [u8]>)> + use<'s> {
+    let (mut db, count) = (session.db, keyspace.database_count());
+    requests(session).map(move |(command, args)| {
+        if command.selects_database() {
+            db = selected_database(args[1], count).unwrap_or(db);
+        }
+        (db, command, args)
+    })
 }
 
 /// Like [`requests`], but without the arguments, so it allocates nothing.

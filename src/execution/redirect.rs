@@ -2,18 +2,18 @@
 //! refused.
 //!
 //! All keys of a request must be in one slot, but can be in several databases. On `standalone-port`, they can be in any
-//! slots. The checks run in the same order as in
+//! slots of this node. The checks run in the same order as in
 //! Redis, after the slots are locked. The checks also run before a command is queued for EXEC, and before the server
 //! replies with an error about its own state, because another node may be able to run the command.
 
 use smallvec::SmallVec;
 
 use super::keys::{self, KeyPositions, KeyRefs, NOT_KEY};
-use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
-use super::scripts;
 use super::spec::{ASKING, Databases, MIGRATES, NAMES_SLOT, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use super::spread::Needs;
+use super::{effects, queue, scripts};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
@@ -22,11 +22,12 @@ use crate::cluster::position::ShardData;
 use crate::cluster::topology::{SlotOwner, TopologyNode};
 use crate::config::Config;
 use crate::config::choices::EndpointType;
+use crate::engine::clients::blocking::BlockedCall;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::persistence_state::restriction;
 use crate::engine::{Engine, Session, Worker};
 use crate::resp::ReplyError;
-use crate::store::DbIndex;
+use crate::store::{DbIndex, Keyspace};
 
 /// Why this node does not run a request.
 pub enum Unserved {
@@ -91,30 +92,26 @@ pub fn endpoint<'n>(config: &Config, ip: &'n str, hostname: &'n str) -> &'n str 
 struct RoutedKeys<'a> {
     /// Each key with its database.
     keys: SmallVec<[(DbIndex, &'a [u8]); 8]>,
+    /// The slots that the keys have in other databases of a command.
+    other_slots: SmallVec<[SlotId; 16]>,
     are_channels: bool,
     writes: bool,
     /// True if a command also uses a database that is not selected.
     crosses_databases: bool,
     /// The database that the next command uses.
     db: DbIndex,
-    database_count: DbIndex,
+    keyspace: &'a Keyspace,
 }
 
 impl<'a> RoutedKeys<'a> {
-    fn new(engine: &Engine, session: &Session) -> RoutedKeys<'a> {
-        RoutedKeys {
-            keys: SmallVec::new(),
-            are_channels: false,
-            writes: false,
-            crosses_databases: false,
-            db: session.db,
-            database_count: engine.keyspace.database_count(),
-        }
+    fn new(engine: &'a Engine, db: DbIndex) -> RoutedKeys<'a> {
+        let (keys, other_slots, keyspace) = (SmallVec::new(), SmallVec::new(), &engine.keyspace);
+        RoutedKeys { keys, other_slots, are_channels: false, writes: false, crosses_databases: false, db, keyspace }
     }
 
     fn add(&mut self, command: &Command, args: &[&'a [u8]]) {
         self.writes |= command.has(WRITE);
-        if self.database_count > 1 {
+        if self.keyspace.database_count() > 1 {
             self.add_databases(command, args);
         }
         let specs = command.spec.keys;
@@ -136,11 +133,13 @@ impl<'a> RoutedKeys<'a> {
 
     /// Finds out which databases the command uses and selects.
     fn add_databases(&mut self, command: &Command, args: &[&[u8]]) {
-        let named = |at: usize| args.get(at).and_then(|text| queue::selected_database(text, self.database_count));
+        let count = self.keyspace.database_count();
+        let named = |at: usize| args.get(at).and_then(|text| queue::selected_database(text, count));
         match command.spec.databases {
             Databases::Selects => self.db = named(1).unwrap_or(self.db),
             Databases::AlsoNamed(find) => {
-                self.crosses_databases |= find(args).iter().any(|at| named(*at) != Some(self.db))
+                self.crosses_databases |= find(args).iter().any(|at| named(*at) != Some(self.db));
+                keys::add_slots(self.keyspace.placement(self.db), command, args, &mut self.other_slots);
             }
             Databases::OfKeys | Databases::Selected | Databases::Swaps | Databases::All => {}
         }
@@ -157,10 +156,10 @@ fn named_slot(command: &Command, args: &[&[u8]]) -> Option<SlotId> {
 /// keys or channels, or if they are in several slots.
 pub fn slot_of(engine: &Engine, session: &Session, command: &Command, args: &[&[u8]]) -> Option<SlotId> {
     let queued: Vec<_> = if command.has(RUNS_QUEUE) { queue::requests(session).collect() } else { Vec::new() };
-    let mut routed = RoutedKeys::new(engine, session);
+    let mut routed = RoutedKeys::new(engine, session.db);
     routed.add(command, args);
     queued.iter().for_each(|(command, args)| routed.add(command, args));
-    common_slot(&routed.keys).ok()?.or_else(|| named_slot(command, args))
+    common_slot(engine, &routed).ok()?.or_else(|| named_slot(command, args))
 }
 
 /// Returns an error if this node may not read a slot for a command without keys.
@@ -171,7 +170,7 @@ pub fn check_read(
     command: &Command,
     slot: SlotId,
 ) -> Result<(), Unserved> {
-    check_slot(engine, topology, session, command, &RoutedKeys::new(engine, session), slot, &mut |_, _| true)
+    check_slot(engine, topology, session, command, &RoutedKeys::new(engine, session.db), slot, &mut |_, _| true)
 }
 
 /// Returns an error if this node may not run the request, otherwise the slot of its keys. `exists` returns true if this
@@ -184,12 +183,14 @@ pub fn check(
     mut exists: impl FnMut(DbIndex, &[u8]) -> bool,
 ) -> Result<Option<SlotId>, Unserved> {
     let engine = &worker.engine;
-    if session.is_standalone() {
-        return if engine.serves_standalone_clients() { Ok(None) } else { Err(Refusal::ClusterDown.into()) };
+    if session.handle.has_flag(flag::ROUTED) || session.is_standalone() && engine.serves_standalone_clients() {
+        return Ok(None);
+    } else if session.expects_all_slots() && !(session.in_script && engine.cluster.is_routed()) {
+        return Err(Refusal::ClusterDown.into());
     }
     let Some(topology) = engine.cluster.topology() else { return Ok(None) };
     let queued: Vec<_> = if command.has(RUNS_QUEUE) { queue::requests(session).collect() } else { Vec::new() };
-    let mut routed = RoutedKeys::new(engine, session);
+    let mut routed = RoutedKeys::new(engine, session.db);
     let declares_writes =
         |command: &Command, args: &[&[u8]]| command.has(RUNS_SCRIPT) && scripts::declares_writes(worker, command, args);
     routed.add(command, args);
@@ -198,7 +199,10 @@ pub fn check(
         routed.add(command, args);
         routed.writes |= declares_writes(command, args);
     }
-    let slot = common_slot(&routed.keys)?.or_else(|| named_slot(command, args));
+    if session.is_standalone() {
+        return check_shard(engine, &topology, session, (command, args), routed, &mut exists).map(|()| None);
+    }
+    let slot = common_slot(engine, &routed)?.or_else(|| named_slot(command, args));
     if let Some(slot) = slot {
         check_slot(engine, &topology, session, command, &routed, slot, &mut exists)?;
     }
@@ -206,10 +210,63 @@ pub fn check(
 }
 
 /// Returns the slot of all keys, or `None` if there are no keys.
-fn common_slot(keys: &[(DbIndex, &[u8])]) -> Result<Option<SlotId>, Refusal> {
-    let Some((_, first)) = keys.first() else { return Ok(None) };
-    let slot = SlotId::of_key(first);
-    if keys.iter().all(|(_, key)| SlotId::of_key(key) == slot) { Ok(Some(slot)) } else { Err(Refusal::CrossSlot) }
+fn common_slot(engine: &Engine, routed: &RoutedKeys<'_>) -> Result<Option<SlotId>, Refusal> {
+    let mut slots = routed.keys.iter().map(|(db, key)| match routed.are_channels {
+        true => SlotId::of_key(key),
+        false => engine.keyspace.placement(*db).slot(key),
+    });
+    let Some(slot) = slots.next() else { return Ok(None) };
+    let is_common = slots.chain(routed.other_slots.iter().copied()).all(|other| other == slot);
+    if is_common { Ok(Some(slot)) } else { Err(Refusal::CrossSlot) }
+}
+
+/// Checks a request of `standalone-port` while the nodes route such requests.
+fn check_shard(
+    engine: &Engine,
+    topology: &Topology,
+    session: &Session,
+    (command, args): (&Command, &[&[u8]]),
+    mut routed: RoutedKeys<'_>,
+    exists: &mut dyn FnMut(DbIndex, &[u8]) -> bool,
+) -> Result<(), Unserved> {
+    let (keyspace, mut needs) = (&engine.keyspace, Needs::default());
+    let mut splits_move = false;
+    let mut add = |db: DbIndex, command: &Command, args: &[&[u8]]| {
+        let start = needs.slots.len();
+        needs.add_call(keyspace, db, command, args);
+        // The target of a move cannot repeat a write that needs a key which stays here.
+        let is_leaving = |slot: &SlotId| topology.moving.leaving.contains(*slot);
+        let (slots, is_whole) = (&needs.slots[start..], command.has(WRITE) && !effects::applies_to_each_key(command));
+        splits_move |= is_whole && slots.iter().any(is_leaving) && !slots.iter().all(is_leaving);
+    };
+    if command.has(RUNS_QUEUE) {
+        queue::requests_with_databases(session, keyspace).for_each(|(db, command, args)| add(db, command, &args));
+        needs
+            .slots
+            .extend(session.watched_keys().iter().map(|watched| keyspace.placement(watched.db).slot(&watched.key)));
+    } else if command.has_keys() || session.in_script {
+        add(session.db, command, args);
+    }
+    if needs.has_all_slots && !topology.owns_all_slots() {
+        return Err(Refusal::CrossShard.into());
+    } else if needs.slots.is_empty() && command.has(RUNS_SCRIPT | RUNS_QUEUE) && topology.is_replica() {
+        return Err(Refusal::ReadOnlyReplica.into());
+    }
+    needs.slots.sort_unstable();
+    needs.slots.dedup();
+    let keys = std::mem::take(&mut routed.keys);
+    routed.are_channels = false;
+    for slot in &needs.slots {
+        if topology.migrating_to(*slot).is_some() || topology.is_importing(*slot) {
+            routed.keys = keys.iter().filter(|(db, key)| keyspace.placement(*db).slot(key) == *slot).copied().collect();
+        }
+        match check_slot(engine, topology, session, command, &routed, *slot, exists) {
+            // The other node may not have the other slots.
+            Err(Unserved::Redirected(_)) if needs.slots.len() > 1 => return Err(Refusal::SplitKeys.into()),
+            outcome => outcome?,
+        }
+    }
+    if splits_move { Err(Refusal::CrossShard.into()) } else { Ok(()) }
 }
 
 fn check_slot(
@@ -261,15 +318,7 @@ pub fn lacks_shard_data(engine: &Engine) -> bool {
 
 /// Returns an error if this node may read no keys, because the cluster is down.
 pub fn check_readable(engine: &Engine) -> Result<(), Refusal> {
-    let reads_nothing = RoutedKeys {
-        keys: SmallVec::new(),
-        are_channels: false,
-        writes: false,
-        crosses_databases: false,
-        db: 0,
-        database_count: 0,
-    };
-    check_health(engine, &reads_nothing)
+    check_health(engine, &RoutedKeys::new(engine, 0))
 }
 
 /// Returns an error if the cluster is down.
@@ -295,18 +344,18 @@ pub fn check_unlocked(worker: &Worker, session: &Session, command: &Command, arg
     let exists = |db, key: &[u8]| {
         let sees_expired = worker.config().import_mode && session.handle.has_flag(flag::IMPORT_SOURCE);
         let (hash, now_ms) = (engine.keyspace.hasher().hash(key), if sees_expired { 0 } else { clock::unix_ms() });
-        let slot = engine.keyspace.lock(SlotId::of_key(key));
+        let slot = engine.keyspace.lock(engine.keyspace.placement(db).slot(key));
         slot.db(db).is_some_and(|db| db.find(hash, key).is_some_and(|at| !db.entry(at).is_expired(now_ms)))
     };
     check(worker, session, command, args, exists).map(drop)
 }
 
-/// Returns the error for a client that was blocked on these keys. This node no longer serves the slot of the keys.
-pub fn unblock_error(engine: &Engine, client: &ClientHandle, keys: &[Vec<u8>]) -> ReplyError {
-    let (Some(topology), Some(key)) = (engine.cluster.topology(), keys.first()) else {
+/// Returns the error for a client that was blocked. This node no longer serves the slot of its keys.
+pub fn unblock_error(engine: &Engine, client: &ClientHandle, call: &BlockedCall) -> ReplyError {
+    let (Some(topology), Some((_, key))) = (engine.cluster.topology(), call.keys.first()) else {
         return Refusal::ClusterDown.into();
     };
-    let slot = SlotId::of_key(key);
+    let slot = engine.keyspace.placement(call.db).slot(key);
     match topology.owner_node(slot) {
         _ if !topology.is_ok => Refusal::ClusterDown.into(),
         None => Refusal::SlotNotServed.into(),

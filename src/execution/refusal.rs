@@ -27,6 +27,8 @@ pub enum Refusal {
 
     // The slots of a cluster.
     CrossSlot,
+    /// The keys of a request of `standalone-port` are on several shards, or soon will be.
+    CrossShard,
     /// Some keys of the request have moved to another node, and others have not.
     SplitKeys,
     HandingOver,
@@ -39,7 +41,19 @@ impl Refusal {
     /// Returns true if the refusal concerns cluster slots. EXEC replies with such an error, and not with EXECABORT.
     pub fn is_about_slots(&self) -> bool {
         use Refusal::*;
-        matches!(self, CrossSlot | SplitKeys | HandingOver | SlotNotServed | ClusterDown | ClusterDownForWrites)
+        matches!(
+            self,
+            CrossSlot | CrossShard | SplitKeys | HandingOver | SlotNotServed | ClusterDown | ClusterDownForWrites
+        )
+    }
+
+    /// Returns true if another node may run the request, or this node after a change of the cluster.
+    pub fn depends_on_node(&self) -> bool {
+        use Refusal::*;
+        matches!(
+            self,
+            Loading | ReadOnlyReplica | StaleReplica | SplitKeys | SlotNotServed | ClusterDown | ClusterDownForWrites
+        )
     }
 }
 
@@ -72,6 +86,10 @@ impl From<Refusal> for ReplyError {
             }
             Refusal::OnlyOnPrimary(address) => ReplyError::Text(format!("REDIRECT {address}").into()),
             Refusal::CrossSlot => new("CROSSSLOT Keys in request don't hash to the same slot"),
+            Refusal::CrossShard => new(
+                "CROSSSLOT The request needs keys of several shards. Give them one hash tag, or use 'cairn cluster \
+                 keep-together'",
+            ),
             Refusal::SplitKeys => new("TRYAGAIN Multiple keys request during rehashing of slot"),
             Refusal::HandingOver => new("TRYAGAIN The slot is being handed over to another node"),
             Refusal::SlotNotServed => new("CLUSTERDOWN Hash slot not served"),

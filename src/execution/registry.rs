@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use super::keys::{KeyPositions, KeyRange, key_range_and_positions};
 use super::name_index::NameIndex;
-use super::spec::{self, Categories, CommandGroup, CommandSpec, FLAG_NAMES, Flags, category};
+use super::spec::{self, Categories, CommandGroup, CommandSpec, FLAG_NAMES, Flags, Spread, category};
 
 /// Index of a command in [`all`]. The subcommands directly follow their parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +33,7 @@ pub struct Command {
     pub categories: Categories,
     pub key_positions: KeyPositions,
     pub key_range: KeyRange,
+    pub spread: Spread,
     /// The subcommands by name. Empty for most commands.
     pub(super) subcommand_index: NameIndex<CommandId>,
 }
@@ -52,6 +53,19 @@ impl Command {
     /// Returns true if the row refuses this call while the server has this restriction.
     pub fn is_refused_by(&self, restriction: u32, args: &[&[u8]]) -> bool {
         self.spec.refused_calls.is_some_and(|(own, is_refused)| own == restriction && is_refused(args))
+    }
+
+    /// Returns true if a request may be sent again when its result is unknown.
+    pub fn may_run_twice(&self) -> bool {
+        use spec::*;
+        !self.has(WRITE | MAY_REPLICATE | PUBLISHES | ADMIN | BLOCKING | RUNS_QUEUE)
+            && (!self.has(RUNS_SCRIPT) || self.has(READONLY))
+    }
+
+    /// Returns true for MOVE and COPY, which can use a key in another database.
+    #[inline]
+    pub fn names_databases(&self) -> bool {
+        matches!(self.spec.databases, spec::Databases::AlsoNamed(_))
     }
 
     pub fn selects_database(&self) -> bool {
@@ -136,7 +150,8 @@ fn build_command(
     let (key_range, key_positions, movable) = key_range_and_positions(spec.keys);
     let flags = spec.flags | if movable { spec::MOVABLE_KEYS } else { 0 };
     let categories = (spec.categories | implied_categories(flags, spec.categories)) & !spec.only_denied_by;
-    Command { spec, id, parent, full_name, flags, categories, key_positions, key_range, subcommand_index: sub_index }
+    let (spread, subcommand_index) = (spec.spread.unwrap_or_else(|| Spread::implied(spec)), sub_index);
+    Command { spec, id, parent, full_name, flags, categories, key_positions, key_range, spread, subcommand_index }
 }
 
 fn implied_categories(flags: Flags, explicit: Categories) -> Categories {

@@ -103,7 +103,7 @@ impl Replayer {
         })
     }
 
-    /// Runs a command that uses only keys of `slot`. `used_ms` becomes the access time of the keys, as Unix time in
+    /// Runs a command whose keys were in `slot` at its time. `used_ms` becomes the access time of the keys, as Unix time in
     /// milliseconds.
     pub fn replay_command(
         &mut self,
@@ -117,10 +117,10 @@ impl Replayer {
             return Err(ReplayError::NoSuchDatabase(db));
         }
         let mut space = CommandKeyspace::for_replay(keyspace, &self.worker.stats, db, used_ms);
+        space.fixed_slot = Some(slot);
         if let [name, key, value, rest @ ..] = args
             && name.eq_ignore_ascii_case(b"SET")
             && let Some(expiry) = expiry_of_set(rest)
-            && SlotId::of_key(key) == slot
         {
             space.known_keys.set_only(key, KeyLocation { slot, hash: keyspace.hasher().hash(key) });
             space.slots.lock_one(slot, || true);
@@ -150,12 +150,9 @@ impl Replayer {
             return Err(invalid_effect("no well-formed write"));
         }
         let mut slots = SmallVec::new();
-        keys::add_slots(command, args, &mut slots);
+        keys::add_slots(space.placement(), command, args, &mut slots);
         if slots.is_empty() {
             return Err(invalid_effect("its keys make no sense"));
-        }
-        if slots.iter().any(|other| *other != slot) {
-            return Err(invalid_effect("a key is of another slot"));
         }
         // This waits without a limit, so it cannot fail.
         let _ = space.slots.lock_several(&mut SmallVec::from_slice(&[slot]), || true);

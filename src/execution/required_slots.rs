@@ -14,7 +14,7 @@ use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
 use crate::engine::locks::slot_reservations::QueuedLock;
 use crate::engine::script::{Isolation, Runnable};
 use crate::engine::{Engine, Session, Worker};
-use crate::store::DbIndex;
+use crate::store::{DbIndex, Keyspace, Placement};
 
 /// Maximum number of keys that are prefetched for one request.
 const PREFETCH_KEYS_MAX: usize = 1024;
@@ -48,19 +48,32 @@ impl Request<'_> {
     /// handler runs the same one.
     #[inline(always)]
     pub fn slots(self, worker: &Worker, session: &Session, script: &mut Option<Runnable>) -> RequiredSlots {
-        let Request { command, args, key_location } = self;
+        let (Request { command, args, key_location }, keyspace) = (self, &worker.engine.keyspace);
         if command.has(FOLLOWS_LINKS)
             && let Some(slots) = linked_slots::for_request(&worker.engine, session, command, args)
         {
             slots
         } else if let Some(location) = key_location {
-            RequiredSlots::One(location)
+            // The database or the rules may have changed since the prefetch.
+            if keyspace.rules.may_apply() {
+                locate_again(keyspace, session.db, self)
+            } else {
+                RequiredSlots::One(location)
+            }
         } else if command.has(RUNS_SCRIPT) {
             *script = scripts::find(worker, command, args);
-            slots_of_script(script.as_ref(), command, args)
+            slots_of_script(keyspace.placement(session.db), script.as_ref(), command, args)
         } else {
             slots_of_command(worker, session, command, args)
         }
+    }
+}
+
+#[inline(never)]
+fn locate_again(keyspace: &Keyspace, db: DbIndex, request: Request<'_>) -> RequiredSlots {
+    match request.command.names_databases() {
+        true => slots_of_keys(keyspace.placement(db), request.command, request.args),
+        false => RequiredSlots::One(KeyLocation::new(keyspace, db, request.single_key())),
     }
 }
 
@@ -77,12 +90,13 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
     if command.has(RUNS_QUEUE) {
         return slots_of_transaction(worker, session);
     }
+    let placement = worker.engine.keyspace.placement(session.db);
     match command.key_positions {
         KeyPositions::None if changes_data_outside_slots(command) => RequiredSlots::All,
         KeyPositions::None => RequiredSlots::None,
-        KeyPositions::Range(_) => locate_keys(&worker.engine, session.db, command, args),
-        _ if command.has(MIGRATES) => slots_with_serial_lock(command, args),
-        _ => slots_of_keys(command, args),
+        KeyPositions::Range(_) if !command.names_databases() => locate_keys(&worker.engine, session.db, command, args),
+        _ if command.has(MIGRATES) => slots_with_serial_lock(placement, command, args),
+        _ => slots_of_keys(placement, command, args),
     }
 }
 
@@ -93,26 +107,31 @@ fn changes_data_outside_slots(command: &Command) -> bool {
 }
 
 /// Returns the slots that a script needs, as far as they are known before it runs.
-fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
+fn slots_of_script(
+    placement: Placement<'_>,
+    script: Option<&Runnable>,
+    command: &Command,
+    args: &[&[u8]],
+) -> RequiredSlots {
     match script.map(Runnable::isolation) {
-        Some(Isolation::Parallel) => slots_of_keys(command, args),
+        Some(Isolation::Parallel) => slots_of_keys(placement, command, args),
         Some(Isolation::Exclusive) => RequiredSlots::All,
         // The script is unknown. Only EVAL contains the code, so the other commands fail and run nothing.
-        None if scripts::script_ref(command) != ScriptRef::Body => slots_of_keys(command, args),
-        Some(Isolation::Serial | Isolation::Stateful) | None => slots_with_serial_lock(command, args),
+        None if scripts::script_ref(command) != ScriptRef::Body => slots_of_keys(placement, command, args),
+        Some(Isolation::Serial | Isolation::Stateful) | None => slots_with_serial_lock(placement, command, args),
     }
 }
 
-pub(super) fn slots_with_serial_lock(command: &Command, args: &[&[u8]]) -> RequiredSlots {
+pub(super) fn slots_with_serial_lock(placement: Placement<'_>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
     let mut slots = SmallVec::new();
-    keys::add_slots(command, args, &mut slots);
+    keys::add_slots(placement, command, args, &mut slots);
     RequiredSlots::Serial(slots)
 }
 
 /// Returns the slots of the keys in the arguments.
-fn slots_of_keys(command: &Command, args: &[&[u8]]) -> RequiredSlots {
+fn slots_of_keys(placement: Placement<'_>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
     let mut slots = SmallVec::new();
-    keys::add_slots(command, args, &mut slots);
+    keys::add_slots(placement, command, args, &mut slots);
     if slots.is_empty() { RequiredSlots::None } else { RequiredSlots::Several(slots, KnownKeys::default()) }
 }
 
@@ -122,8 +141,11 @@ fn locate_keys(engine: &Engine, db: DbIndex, command: &Command, args: &[&[u8]]) 
     let (mut slots, mut keys) = (SmallVec::new(), KnownKeys::default());
     for (number, at) in command.key_positions.indexes(args.len()).enumerate() {
         let is_prefetched = number < PREFETCH_KEYS_MAX;
-        let location =
-            if is_prefetched { prefetcher.add_key(db, args[at]) } else { KeyLocation::new(&engine.keyspace, args[at]) };
+        let location = if is_prefetched {
+            prefetcher.add_key(db, args[at])
+        } else {
+            KeyLocation::new(&engine.keyspace, db, args[at])
+        };
         slots.push(location.slot);
         keys.push(args[at], location);
     }
@@ -137,10 +159,11 @@ fn locate_keys(engine: &Engine, db: DbIndex, command: &Command, args: &[&[u8]]) 
 /// Returns the slots of the queued commands and of the watched keys. Returns all slots if a queued command may use
 /// other keys than those in its arguments.
 fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
+    let keyspace = &worker.engine.keyspace;
     let mut slots: SmallVec<[SlotId; 16]> =
-        session.watched_keys().iter().map(|watched| SlotId::of_key(&watched.key)).collect();
+        session.watched_keys().iter().map(|watched| keyspace.placement(watched.db).slot(&watched.key)).collect();
     let mut needs_serial_lock = false;
-    for (command, args) in queue::requests(session) {
+    for (db, command, args) in queue::requests_with_databases(session, keyspace) {
         if command.has(SCANS_SLOTS) || command.needs_all_slots(&args) || changes_data_outside_slots(command) {
             return RequiredSlots::All;
         }
@@ -153,7 +176,11 @@ fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
             }
         }
         needs_serial_lock |= linked_slots::needs_serial_lock(&worker.engine, session, command);
-        keys::add_slots(command, &args, &mut slots);
+        keys::add_slots(keyspace.placement(db), command, &args, &mut slots);
+        // SELECT can fail, for example because the rights of the user have changed.
+        if command.selects_database() && keyspace.rules.may_apply() && session.is_restricted() {
+            return RequiredSlots::All;
+        }
     }
     match slots.is_empty() {
         _ if needs_serial_lock => RequiredSlots::Serial(slots),

@@ -36,6 +36,25 @@ pub fn is_portable(session: &Session) -> bool {
 
 /// Appends the state of a portable session to `out`.
 pub fn capture(session: &Session, out: &mut Vec<u8>) {
+    capture_for_shards(session, out);
+    let has_watch = session.has_lost_watch || session.has_remote_watch || !session.watched_keys().is_empty();
+    let reply_modes = REPLY_MODES.iter().map(|(mode, word)| (session.reply_mode == *mode, *word));
+    reply_modes
+        .chain([(has_watch, "watch")])
+        .filter(|(is_on, _)| *is_on)
+        .for_each(|(_, word)| write_command(out, &[word]));
+    if let Some(transaction) = &session.transaction {
+        let queued_db = transaction.queued_db.map_or(String::new(), |db| db.to_string());
+        write_command(out, &["multi", if transaction.has_error { "1" } else { "0" }, &queued_db]);
+        for queued in &transaction.queue {
+            let arguments = queued.arguments.iter().map(Vec::as_slice);
+            write_command(out, &std::iter::once(&b"queued"[..]).chain(arguments).collect::<Vec<_>>());
+        }
+    }
+}
+
+/// Appends the part of the state that the shard sessions of a routed client need.
+pub fn capture_for_shards(session: &Session, out: &mut Vec<u8>) {
     if let Some(user) = session.logged_in_user() {
         write_command(out, &[&b"user"[..], &user.name]);
     }
@@ -49,27 +68,14 @@ pub fn capture(session: &Session, out: &mut Vec<u8>) {
     let switches = [
         (session.protocol == Protocol::Resp3, "resp3"),
         (session.is_debugging_scripts, "debug"),
-        (session.has_lost_watch || !session.watched_keys().is_empty(), "watch"),
+        (session.is_monitor, "monitor"),
     ];
-    let reply_modes = REPLY_MODES.iter().map(|(mode, word)| (session.reply_mode == *mode, *word));
-    of_handle
-        .chain(switches)
-        .chain(reply_modes)
-        .filter(|(is_on, _)| *is_on)
-        .for_each(|(_, word)| write_command(out, &[word]));
+    of_handle.chain(switches).filter(|(is_on, _)| *is_on).for_each(|(_, word)| write_command(out, &[word]));
     if let Some(tracking) = &session.tracking {
         let TrackingOptions { broadcast, opt_in, opt_out, no_loop, .. } = tracking.options;
         let options = [broadcast, opt_in, opt_out, no_loop, tracking.has_caching_override].map(u8::from);
         let prefixes = tracking.prefixes.iter().map(|prefix| &prefix[..]);
         write_command(out, &[&b"tracking"[..], &options].into_iter().chain(prefixes).collect::<Vec<_>>());
-    }
-    if let Some(transaction) = &session.transaction {
-        let queued_db = transaction.queued_db.map_or(String::new(), |db| db.to_string());
-        write_command(out, &["multi", if transaction.has_error { "1" } else { "0" }, &queued_db]);
-        for queued in &transaction.queue {
-            let arguments = queued.arguments.iter().map(Vec::as_slice);
-            write_command(out, &std::iter::once(&b"queued"[..]).chain(arguments).collect::<Vec<_>>());
-        }
     }
 }
 
@@ -78,10 +84,9 @@ pub fn release(session: &mut Session, engine: &Engine) {
     session.take_transaction();
     session.unwatch(engine, |_, _| false);
     session.stop_notifications(engine);
-    (session.slot_reservation, session.steps, session.reply_wait) = (None, None, None);
 }
 
-/// Gives a new or released session the state. Appends messages for the client to `output`. Returns `None` if the state is
+/// Gives the state to a new or released session, or to a shard session. Appends messages for the client to `output`. Returns `None` if the state is
 /// invalid, or if this node lacks its user or database.
 pub fn restore(
     state: &[u8],
@@ -94,14 +99,29 @@ pub fn restore(
     let database = |word: &[u8]| {
         parse_u64(word).and_then(|db| DbIndex::try_from(db).ok()).filter(|db| *db < engine.keyspace.database_count())
     };
-    session.log_out(&engine.users);
+    let arrays = parse_arrays(state)?;
+    let lacks = |word: &str| arrays.iter().all(|words| words.first() != Some(&word.as_bytes()));
+    // Other threads can send messages to a shard session now. So its user and its tracking must have no gap.
+    if lacks("user") {
+        session.log_out(&engine.users);
+    }
+    if lacks("tracking") {
+        engine.tracking.disable(&engine.keyspace, &session.handle, &mut session.tracking);
+    }
+    if lacks("monitor") {
+        session.stop_monitor(engine);
+    }
     session.select(0);
     session.set_protocol(Protocol::Resp2);
     HANDLE_FLAGS.iter().for_each(|(bit, _)| session.handle.set_flag(*bit, false));
     (session.reply_mode, session.is_debugging_scripts) = (ReplyMode::On, false);
-    for words in parse_arrays(state)? {
+    for words in &arrays {
         match *words.as_slice() {
             [b"user", name] => session.log_in(engine.users.get(name)?, &engine.users),
+            [b"monitor"] => {
+                session.is_monitor = true;
+                engine.clients.add_monitor(session.handle.clone());
+            }
             [b"db", db] => session.select(database(db)?),
             [b"names", name, library_name, library_version] => {
                 let mut names = session.handle.names.lock();
@@ -115,9 +135,9 @@ pub fn restore(
                 let [broadcast, opt_in, opt_out, no_loop, has_override] =
                     <[u8; 5]>::try_from(options).ok()?.map(|byte| byte == 1);
                 let options = TrackingOptions { broadcast, opt_in, opt_out, no_loop, redirect: 0 };
-                engine.tracking.enable(&engine.keyspace, &session.handle, &mut session.tracking, options, prefixes);
+                restore_tracking(session, engine, options, prefixes);
                 session.tracking.as_mut()?.has_caching_override = has_override;
-                if session.protocol == Protocol::Resp3 {
+                if session.protocol == Protocol::Resp3 && !session.is_shard_session() {
                     let mut message = ReplyWriter::new(output, Protocol::Resp3);
                     message.push(2);
                     message.bulk_text("invalidate");
@@ -143,4 +163,16 @@ pub fn restore(
     session.no_touch = session.handle.has_flag(flag::NO_TOUCH);
     session.reads_replicas = session.handle.has_flag(flag::READS_REPLICAS);
     Some(())
+}
+
+fn restore_tracking(session: &mut Session, engine: &Engine, options: TrackingOptions, prefixes: &[&[u8]]) {
+    if let Some(old) = &session.tracking {
+        let keeps_prefixes = old.prefixes.iter().all(|prefix| prefixes.contains(&&prefix[..]));
+        if keeps_prefixes && old.prefixes.len() == prefixes.len() && old.options == options {
+            return;
+        } else if !keeps_prefixes {
+            engine.tracking.disable(&engine.keyspace, &session.handle, &mut session.tracking);
+        }
+    }
+    engine.tracking.enable(&engine.keyspace, &session.handle, &mut session.tracking, options, prefixes);
 }

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use super::CommandLookup;
+use super::effects::applies_to_each_key;
 use super::replication::reach::reach_of;
+use super::spread::KeyGroups;
 use crate::base::number::DecimalText;
 use crate::base::slot_set::SlotSet;
 use crate::config::Config;
@@ -13,6 +15,7 @@ use crate::log::replication::StreamMark;
 use crate::replication::stream_parser::{InvalidStream, Reach, StreamParser};
 use crate::resp::write_command;
 use crate::store::DbIndex;
+use crate::store::placement::Rules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterError {
@@ -29,6 +32,8 @@ impl From<InvalidStream> for FilterError {
 
 pub struct SlotFilter {
     slots: Arc<SlotSet>,
+    /// A change of the rules ends the move.
+    rules: Arc<Rules>,
     lookup: CommandLookup,
     parser: StreamParser,
     /// The database of the last SELECT in the output.
@@ -37,9 +42,9 @@ pub struct SlotFilter {
 
 impl SlotFilter {
     /// The stream must select a database before its first change after `offset`.
-    pub fn new(slots: Arc<SlotSet>, offset: u64, config: &Config) -> SlotFilter {
+    pub fn new(slots: Arc<SlotSet>, rules: Arc<Rules>, offset: u64, config: &Config) -> SlotFilter {
         let parser = StreamParser::new(StreamMark { offset, database: 0 });
-        SlotFilter { slots, lookup: CommandLookup::for_stream(config), parser, selected_db: None }
+        SlotFilter { slots, rules, lookup: CommandLookup::for_stream(config), parser, selected_db: None }
     }
 
     /// Makes the next command select its database. Call this if the target may have changed it.
@@ -50,20 +55,28 @@ impl SlotFilter {
     /// Reads the next bytes of the stream, and appends the commands for the slots to `out`.
     pub fn feed(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), FilterError> {
         self.parser.feed(bytes, |command| {
-            let used = match reach_of(&self.lookup, command.arguments) {
+            let used = match reach_of(&self.lookup, self.rules.placement(command.database), command.arguments) {
                 Reach::Keys { slots, .. } => slots,
                 Reach::Everything | Reach::Unknown => return Err(FilterError::OtherSlots),
                 Reach::Nothing | Reach::Multi | Reach::Exec | Reach::Catalog | Reach::Server => return Ok(()),
             };
-            match used.iter().filter(|slot| self.slots.contains(**slot)).count() {
+            let own_keys = (0..).zip(&used).filter(|(_, slot)| self.slots.contains(**slot)).map(|(number, _)| number);
+            let part = match own_keys.clone().count() {
                 0 => return Ok(()),
-                count if count < used.len() => return Err(FilterError::OtherSlots),
-                _ => {}
-            }
+                count if count == used.len() => None,
+                _ => {
+                    let row = self.lookup.resolve(command.arguments).ok().filter(|row| applies_to_each_key(row));
+                    let groups = row.and_then(|row| KeyGroups::of_call(row, command.arguments));
+                    Some(groups.ok_or(FilterError::OtherSlots)?.call_for(own_keys))
+                }
+            };
             if self.selected_db.replace(command.database) != Some(command.database) {
                 write_select(out, command.database);
             }
-            out.extend_from_slice(command.bytes);
+            match part {
+                Some(part) => write_command(out, &part),
+                None => out.extend_from_slice(command.bytes),
+            }
             Ok(())
         })
     }
@@ -85,7 +98,12 @@ mod tests {
     }
 
     fn filter(lines: &str) -> Result<Vec<u8>, FilterError> {
-        let mut filter = SlotFilter::new(Arc::new([SlotId::of_key(b"a")].into_iter().collect()), 7, &Config::default());
+        let mut filter = SlotFilter::new(
+            Arc::new([SlotId::of_key(b"a")].into_iter().collect()),
+            Arc::default(),
+            7,
+            &Config::default(),
+        );
         let mut out = Vec::new();
         encode(lines).chunks(5).try_for_each(|piece| filter.feed(piece, &mut out)).map(|()| out)
     }

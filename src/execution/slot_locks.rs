@@ -12,7 +12,7 @@ use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
 use super::request::Request;
-use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, Spread, WRITE};
 use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
@@ -21,6 +21,7 @@ use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
 use crate::engine::{Engine, OnExpired};
 use crate::resp::{ErrorClass, ReplyError};
+use crate::store::DbIndex;
 
 /// Returns true for a command that holds all slots only to look at them, such as KEYS, or INFO after it has found a slot
 /// busy.
@@ -187,7 +188,10 @@ impl<'e> BatchRunner<'e> {
         if cx.session.must_obey() || has_state && (!has_keys || cx.keyspace.slots.has_one_owned_slot()) {
             return Ok(());
         }
-        if has_keys {
+        let is_split = matches!(cx.command.spread, Spread::Split(_)) && cx.session.is_standalone();
+        if has_state && is_split && cx.keyspace.slots.has_several_owned_slots() {
+            return Ok(());
+        } else if has_keys {
             self.check_redirect(cx, args)?;
         }
         // A promoted replica owns its slots before it is a primary. In this time, a write in a script would fail, and
@@ -217,10 +221,10 @@ impl<'e> BatchRunner<'e> {
         if !self.engine.slots.has_refused() {
             return Ok(());
         }
-        check_refused_slots(self.engine, cx.command, args)
+        check_refused_slots(self.engine, cx.keyspace.db, cx.command, args)
             .and_then(|()| {
-                queue::requests(cx.session)
-                    .try_for_each(|(command, args)| check_refused_slots(self.engine, command, &args))
+                queue::requests_with_databases(cx.session, &self.engine.keyspace)
+                    .try_for_each(|(db, command, args)| check_refused_slots(self.engine, db, command, &args))
             })
             .map_err(|error| NotRun::Refused(Refusal::DamagedSlot(error)))
     }
@@ -228,7 +232,12 @@ impl<'e> BatchRunner<'e> {
 
 /// Rejects a command that names a key in a refused (damaged) slot. If any slot is refused, also rejects commands that
 /// change all slots, such as FLUSHALL. The caller has locked all slots.
-pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+pub(super) fn check_refused_slots(
+    engine: &Engine,
+    db: DbIndex,
+    command: &Command,
+    args: &[&[u8]],
+) -> Result<(), ReplyError> {
     if !engine.slots.has_refused() {
         return Ok(());
     }
@@ -240,7 +249,7 @@ pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[
         ));
     }
     let mut slots = SmallVec::new();
-    keys::add_slots(command, args, &mut slots);
+    keys::add_slots(engine.keyspace.placement(db), command, args, &mut slots);
     slots.iter().try_for_each(|slot| engine.slots.require_intact(*slot))
 }
 

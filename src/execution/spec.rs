@@ -5,6 +5,7 @@
 
 use super::context::{CommandResult, Cx, Handler};
 use super::keys::{KeyRefs, KeySpec};
+pub use super::spread::{Merge, Spread};
 use crate::config::modules::{self, Module};
 use crate::engine::Worker;
 use crate::resp::ReplyError;
@@ -92,7 +93,7 @@ pub const CHECKS_LINK: Flags = 1 << 53;
 pub const PER_KEY: Flags = 1 << 54;
 /// Only in Cairn: empties or swaps whole databases.
 pub const REPLACES_DATABASES: Flags = 1 << 55;
-/// Only in Cairn: its subcommands do not end the choice of CLIENT CACHING.
+/// Only in Cairn: the command and its subcommands do not end the choice of CLIENT CACHING.
 pub const KEEPS_CACHING: Flags = 1 << 56;
 /// Only in Cairn: with `RUNS_SCRIPT`, the first argument is the SHA1 of a script or the name of a function.
 pub const NAMES_SHA: Flags = 1 << 57;
@@ -351,6 +352,8 @@ pub struct CommandSpec {
     pub refused_calls: Option<(u32, IsRefused)>,
     pub databases: Databases,
     pub channels: Option<Channels>,
+    /// `None` if the keys and the flags imply it.
+    pub spread: Option<Spread>,
     pub tips: &'static [&'static str],
     /// Pairs of a version and what changed in it, oldest first.
     pub history: &'static [(&'static str, &'static str)],
@@ -389,6 +392,7 @@ impl CommandSpec {
             refused_calls: None,
             databases: Databases::OfKeys,
             channels: None,
+            spread: None,
             tips: &[],
             history: &[],
             deprecated: None,
@@ -440,6 +444,10 @@ impl CommandSpec {
 
     pub const fn channels(self, channels: Channels) -> Self {
         CommandSpec { channels: Some(channels), ..self }
+    }
+
+    pub const fn spread(self, spread: Spread) -> Self {
+        CommandSpec { spread: Some(spread), ..self }
     }
 
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {

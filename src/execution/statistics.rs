@@ -315,5 +315,5 @@ pub fn feed_monitors(engine: &Engine, session: &Session, args: &[&[u8]]) {
         push_quoted(&mut line, argument);
     }
     line.push_str("\r\n");
-    engine.clients.feed_monitors(line);
+    engine.clients.feed_monitors(line, engine.is_replica());
 }

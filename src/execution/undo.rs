@@ -60,7 +60,7 @@ fn undo(cx: &mut Cx<'_>, mut sequences: BTreeMap<SlotId, u64>) -> Result<(), Und
     let loaded = log.reload_slots(&sequences)?;
     let includes_catalog = cx.keyspace.pending_effects.includes_catalog();
     if includes_catalog {
-        engine.catalog.undo();
+        engine.undo_catalog();
     }
     catalog_sequence.inspect(|sequence| cx.keyspace.slots.slot(SlotId::CATALOG).set_sequence(*sequence));
     cx.keyspace.pending_effects.discard();

@@ -3,7 +3,6 @@
 //! The command keeps the global lock in shared mode. It must read its key again after the calculation.
 
 use super::context::Cx;
-use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
@@ -26,7 +25,8 @@ impl Cx<'_> {
         self.keyspace.slots.unlock_all();
         let result = work();
         let mut timeout = LockTimeout::for_slots(self.engine().scripting.busy.busy_flag());
-        if self.keyspace.slots.lock_one(SlotId::of_key(key), || timeout.keep_waiting()) && self.has_served_slot() {
+        let slot = self.keyspace.locate(key).slot;
+        if self.keyspace.slots.lock_one(slot, || timeout.keep_waiting()) && self.has_served_slot() {
             Ok(result)
         } else {
             self.keyspace.slots.rerun = Some(Rerun::MissedSlot);

@@ -21,7 +21,9 @@ mod output_buffer;
 mod read;
 mod replication;
 mod reply_batch;
+mod routed;
 mod run;
+mod shard_session;
 mod standalone;
 mod timer;
 mod write;
@@ -492,6 +494,7 @@ impl Drop for Connection {
         }
         self.session.unwatch(&engine, |_, _| false);
         self.session.stop_notifications(&engine);
+        self.socket.remote().filter(|_| self.handle.is_killed()).inspect(|remote| remote.announce_kill());
         self.socket.announce_close();
     }
 }

@@ -13,6 +13,7 @@ pub mod forwarding;
 pub mod links;
 pub mod listener;
 pub mod replication;
+mod routing;
 pub mod sentinel;
 pub mod socket;
 pub mod worker;

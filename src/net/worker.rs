@@ -20,8 +20,8 @@ use super::links::shared_values;
 use super::socket::{AcceptedSocket, ClientSocket};
 use crate::acl::user::SharedUser;
 use crate::base::process;
-use crate::engine::clients::ClientHandle;
 use crate::engine::clients::mailbox::MessageBuffer;
+use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::locks::lock_timeout;
 use crate::engine::memory::expiry;
 use crate::engine::replication::local_sender;
@@ -387,7 +387,9 @@ struct ConnectionGuard {
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.engine.clients.remove(&self.handle);
-        self.engine.clients.release();
+        if !self.handle.has_flag(flag::SHARD_SESSION) {
+            self.engine.clients.release();
+        }
         self.connection_count.fetch_sub(1, Ordering::Relaxed);
     }
 }

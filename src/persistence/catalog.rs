@@ -21,6 +21,7 @@ use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::tablespace::TablespaceVersion;
 use crate::log::transaction::SlotChange;
+use crate::store::placement::Rules;
 
 /// The start of each error about a stored catalog.
 pub const UNREADABLE: &str = "the functions and indexes cannot be read";
@@ -55,8 +56,8 @@ pub(super) fn read_earlier(
 /// Gives the catalog of a log to an engine that is starting.
 pub(super) fn load(engine: &Engine, stored: StoredCatalog) -> Result<(), String> {
     let mut catalog = compile_all(engine, &stored.libraries)?;
-    (catalog.indexes, catalog.history) = (stored.indexes, stored.history);
-    engine.catalog.replace(Arc::new(catalog));
+    (catalog.indexes, catalog.rules, catalog.history) = (stored.indexes, stored.rules.into(), stored.history);
+    engine.replace_catalog(Arc::new(catalog));
     Ok(())
 }
 
@@ -83,13 +84,18 @@ fn update(engine: &Engine, change: impl FnOnce(&mut Catalog) -> Result<(), Strin
                 .map_err(|error| sink.stop_reason().unwrap_or(error.reason()))?;
         }
     }
-    engine.catalog.replace(Arc::new(new));
+    engine.replace_catalog(Arc::new(new));
     engine.indexes.follow_earlier_catalog();
     Ok(())
 }
 
-/// Loads a library or the definition of an index. Replaces an existing one with the same name.
+/// Loads a library or the definition of an index, and replaces an existing one with the same name. Rules can only be
+/// loaded before their keys.
 pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
+    let changes_rules = Rules::is_stored_form(item) && engine.keyspace.rules.load().stored_form() != Some(item);
+    if changes_rules && engine.keyspace.occupied.iter().any(|id| engine.keyspace.lock(id).key_count() > 0) {
+        return Err("the file has other rules that keep keys together than the existing keys".into());
+    }
     update(engine, |catalog| add_item(engine, catalog, item))
 }
 
@@ -116,6 +122,8 @@ pub fn compile_all(engine: &Engine, items: &[Vec<u8>]) -> Result<Catalog, String
 fn add_item(engine: &Engine, catalog: &mut Catalog, item: &[u8]) -> Result<(), String> {
     if Definitions::is_stored_form(item) {
         return load_index(&mut catalog.indexes, item);
+    } else if Rules::is_stored_form(item) {
+        return load_rules(item).map(|rules| catalog.rules = rules.into());
     }
     let script_engine =
         engine.scripting.interpreter.get().ok_or("function libraries need a script engine, and there is none")?;
@@ -126,6 +134,10 @@ fn add_item(engine: &Engine, catalog: &mut Catalog, item: &[u8]) -> Result<(), S
 /// Adds one of the [`Definitions::stored_forms`].
 pub fn load_index(definitions: &mut Definitions, item: &[u8]) -> Result<(), String> {
     definitions.load(item).ok_or("the definition of an index is damaged, or needs a newer Cairn".into())
+}
+
+pub fn load_rules(item: &[u8]) -> Result<Rules, String> {
+    Rules::decode(item).ok_or("the rules that keep keys together are damaged".into())
 }
 
 /// Loads all libraries again from their code.

@@ -46,6 +46,7 @@ use crate::rdb::{
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::store::placement::Rules;
 use crate::types::peer::Product;
 use crate::types::rebuild::emit_rebuild_commands;
 
@@ -637,6 +638,9 @@ impl<'e> Importer<'e> {
             RdbEvent::CatalogItem(code) => match &mut self.catalog_items {
                 Some(codes) => {
                     codes.push(code.to_vec());
+                    if Rules::is_stored_form(code) {
+                        self.engine.keyspace.rules.store(catalog::load_rules(code)?.into());
+                    }
                     Ok(())
                 }
                 None => catalog::load_item(self.engine, code),
@@ -685,7 +689,7 @@ impl<'e> Importer<'e> {
             std::thread::sleep(Duration::from_micros(self.config.key_load_delay as u64));
         }
         let used_ms = self.now_ms.saturating_sub(saved.idle_seconds.unwrap_or(0).saturating_mul(1000));
-        let (keyspace, id) = (&self.engine.keyspace, SlotId::of_key(saved.key));
+        let (keyspace, id) = (&self.engine.keyspace, self.engine.keyspace.placement(self.db).slot(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();
         let entry = from_rdb_value(saved.key, saved.value, saved.expiry_ms, access);
         let expiries_ms = [saved.expiry_ms, entry.view().earliest_part_expiry_ms()];

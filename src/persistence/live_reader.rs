@@ -49,8 +49,8 @@ const KEYS_WITHOUT_DEBT: usize = 7;
 /// Encoder for the keys that a [`LiveReader`] reads. All methods append to `out`. The encoded keys must be valid in any
 /// order. The parts of one large key always stay in order: start, items, end.
 pub trait KeyEncoder: Send + Sync {
-    /// Encodes small keys of one database.
-    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>);
+    /// Encodes small keys of one slot and database.
+    fn keys(&self, slot: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>);
 
     /// Returns true if [`KeyEncoder::start`] needs the encoded length of all items.
     fn needs_item_bytes(&self, _key: &LargeKey) -> bool {
@@ -319,7 +319,7 @@ impl LiveReader {
             scanned_bytes += batch_bytes;
             progress.next =
                 if cursor < CURSOR_END { (u32::from(index), cursor as u32) } else { (u32::from(index) + 1, 0) };
-            let large_keys = self.add_small_keys(index, entries);
+            let large_keys = self.add_small_keys(id, index, entries);
             self.add_large_keys(id, slot, progress, large_keys);
         }
         progress.debt_bytes = progress.debt_bytes.saturating_sub(scanned_bytes);
@@ -329,21 +329,21 @@ impl LiveReader {
     }
 
     /// Encodes the small entries. Returns the keys of the large entries. An unreadable value fails the whole read.
-    fn add_small_keys(&self, db: DbIndex, entries: Vec<StoredEntry<'_>>) -> Vec<(LargeKey, UnreadItems)> {
+    fn add_small_keys(&self, id: SlotId, db: DbIndex, entries: Vec<StoredEntry<'_>>) -> Vec<(LargeKey, UnreadItems)> {
         let (mut large_keys, form) = (Vec::new(), self.output.encoder.form());
         let entries = entries.into_iter().filter_map(|entry| {
             let entry = entry.load().map_err(|error| self.output.spool.fail(io::Error::other(error))).ok()?;
             if let Some(feature) = Feature::of_entry(entry) {
                 self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
             }
-            let Some(large_key) = LargeKey::begin(db, entry, form) else { return Some(entry) };
+            let Some(large_key) = LargeKey::begin(id, db, entry, form) else { return Some(entry) };
             large_keys.push(large_key);
             None
         });
         let entries: Vec<_> = entries.collect();
         if !entries.is_empty() {
             let mut bytes = Vec::with_capacity(entries.len() * ITEM_BYTES);
-            self.output.encoder.keys(db, &entries, &mut bytes);
+            self.output.encoder.keys(id, db, &entries, &mut bytes);
             self.small_keys.lock().push(&self.output.spool, bytes, entries.len());
         }
         large_keys
@@ -409,7 +409,7 @@ impl LiveReader {
         slot.db_or_empty(index).visit_candidates(hash, |entry| {
             entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
         });
-        let large_keys = self.add_small_keys(index, entries);
+        let large_keys = self.add_small_keys(id, index, entries);
         self.add_large_keys(id, slot, progress, large_keys);
         if progress.saved.len() > KEYS_WITHOUT_DEBT {
             progress.debt_bytes += DEBT_PER_MARK_BYTES;

@@ -95,9 +95,8 @@ impl RecordEncoder {
         RecordEncoder { sequence: 0, time_ms: 0 }
     }
 
-    /// Returns a function that appends a command for `key` to `out`.
-    fn appender<'a>(&self, database: DbIndex, key: &[u8], out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
-        let slot = SlotId::of_key(key);
+    /// Returns a function that appends a command to `out`.
+    fn appender<'a>(&self, slot: SlotId, database: DbIndex, out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
         let (sequence, time_ms) = (self.sequence, self.time_ms);
         let header =
             RecordHeader { kind: RecordKind::Effect, slot: Some(slot), database, sequence, time_ms, parts_after: 0 };
@@ -110,10 +109,10 @@ impl RecordEncoder {
 }
 
 impl KeyEncoder for RecordEncoder {
-    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+    fn keys(&self, slot: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
         out.reserve(entries.iter().map(|entry| record::record_bytes(entry.memory_bytes())).sum());
         for entry in entries {
-            emit_rebuild_commands(*entry, entry.key(), self.appender(db, entry.key(), out));
+            emit_rebuild_commands(*entry, entry.key(), self.appender(slot, db, out));
         }
     }
 
@@ -122,14 +121,14 @@ impl KeyEncoder for RecordEncoder {
     }
 
     fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
-        key.emit_start(self.appender(key.db, &key.key, out));
+        key.emit_start(self.appender(key.slot, key.db, out));
     }
 
     fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
-        key.emit_items(items, self.appender(key.db, &key.key, out));
+        key.emit_items(items, self.appender(key.slot, key.db, out));
     }
 
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
-        key.emit_end(self.appender(key.db, &key.key, out));
+        key.emit_end(self.appender(key.slot, key.db, out));
     }
 }

@@ -29,7 +29,7 @@ use crate::types::{Form, LargeKey};
 const THREADS_MAX: usize = 4;
 
 impl KeyEncoder for RdbWriteOptions {
-    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+    fn keys(&self, _: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
         let keys = entries.iter().map(|entry| SavedKey::new(entry.key(), to_rdb_value(*entry), entry.expiry_ms()));
         self.encode_keys(db, keys, out);
     }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::user_data;
 use crate::execution::CommandLookup;
@@ -106,7 +105,7 @@ impl ModuleKeys {
     /// Forgets the keys that an ordinary command has overwritten.
     pub fn remove_existing(&mut self, keyspace: &Keyspace) {
         self.modules.retain(|(db, key), _| {
-            let slot = keyspace.lock(SlotId::of_key(key));
+            let slot = keyspace.lock(keyspace.placement(*db).slot(key));
             slot.db(*db).is_none_or(|db| db.find(keyspace.hasher().hash(key), key).is_none())
         });
     }

@@ -84,7 +84,8 @@ impl<'e> SlotSender<'e> {
             output.bytes.extend_from_slice(commands);
             if output.bytes.len() >= SEND_BYTES { output.send(socket, cursor) } else { Ok(()) }
         })?;
-        let filter = SlotFilter::new(slots.clone(), offset_of(&cursor)?, &engine.config.load());
+        let filter =
+            SlotFilter::new(slots.clone(), engine.keyspace.rules.load(), offset_of(&cursor)?, &engine.config.load());
         let (input, drain) = (Vec::new(), Drain::NotOrdered);
         Ok(SlotSender { cursor, filter, input, is_caught_up: false, drain, ack_ms: 0, output })
     }

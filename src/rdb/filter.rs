@@ -6,7 +6,9 @@ use std::io::{self, Read, Write};
 
 use super::checksum_writer::ChecksumWriter;
 use super::envelope::Unpacked;
+use super::key_slots::KeySlots;
 use super::reader::{RdbEvent, RdbReadOptions, RdbReader};
+use crate::base::key_slot::SlotId;
 use crate::types::rdb::error::RdbError;
 use crate::types::rdb::format::opcode;
 
@@ -30,22 +32,24 @@ impl<R: Read> Read for Recorder<'_, R> {
     }
 }
 
-/// Copies a file with the keys for which `keeps` returns true, and writes a new checksum. Returns the number of these
+/// Copies a file with the keys for whose slot `keeps` returns true, and writes a new checksum. Returns the number of these
 /// keys. Holds the bytes of one key in memory at a time.
-pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(&[u8]) -> bool) -> Result<u64, CopyError> {
+pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(SlotId) -> bool) -> Result<u64, CopyError> {
     let (recorded, mut out) = (RefCell::default(), ChecksumWriter::new(to, true));
     let recorder = Recorder { from: Unpacked::new(from), recorded: &recorded };
     let reader = RdbReader::new(recorder, RdbReadOptions::without_length_limit());
     let mut reader = reader.map_err(CopyError::Read)?.without_values();
     // The header comes first.
-    let (mut start, mut is_kept, mut key_count) = (0, true, 0);
+    let (mut start, mut is_kept, mut key_count, mut slots) = (0, true, 0, KeySlots::default());
     loop {
         let length = reader.offset() - start;
         start += length;
         pass_on(&mut recorded.borrow_mut(), length as usize, is_kept.then_some(&mut out)).map_err(CopyError::Write)?;
-        is_kept = match reader.next().map_err(CopyError::Read)? {
+        let event = reader.next().map_err(CopyError::Read)?;
+        slots.follow(&event);
+        is_kept = match event {
             RdbEvent::End => return finish(out).map(|()| key_count).map_err(CopyError::Write),
-            RdbEvent::SkippedKey(key) if keeps(key) => {
+            RdbEvent::SkippedKey(key) if keeps(slots.slot(key)) => {
                 key_count += 1;
                 true
             }
@@ -104,7 +108,11 @@ mod tests {
             let keys: Vec<_> = (0..seed * 3).map(|_| (rng.below(256) as u8, rng.below(seed * 9000) as usize)).collect();
             let kept = || keys.iter().copied().filter(|(name, _)| name % 3 != 0);
             let (whole, mut copy) = (file(keys.iter().copied()), Vec::new());
-            assert_eq!(copy_keys(&whole[..], &mut copy, |key| key[0] % 3 != 0).unwrap(), kept().count() as u64);
+            assert_eq!(
+                copy_keys(&whole[..], &mut copy, |slot| kept().any(|(name, _)| SlotId::of_key(&[name]) == slot))
+                    .unwrap(),
+                kept().count() as u64
+            );
             assert!(copy == file(kept()), "seed {seed}");
             let cut = copy_keys(&whole[..whole.len() - 1], io::sink(), |_| true);
             assert!(matches!(cut, Err(CopyError::Read(_))));

@@ -21,6 +21,7 @@ pub mod convert;
 mod envelope;
 pub mod filter;
 mod indexes;
+pub mod key_slots;
 pub mod libraries;
 #[cfg(test)]
 mod newer_formats_tests;
@@ -34,3 +35,6 @@ pub use crate::types::rdb::value::RdbValue;
 pub use envelope::ENVELOPE_MAGIC;
 pub use reader::{RdbEvent, RdbReadOptions, RdbReader};
 pub use writer::{RdbWriteOptions, RdbWriter};
+
+/// The AUX field with the rules that keep keys together.
+const RULES_FIELD: &[u8] = b"cairn-rules";

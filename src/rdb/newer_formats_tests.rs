@@ -114,7 +114,7 @@ fn hashes_with_templates_become_normal_hashes() {
         let expected: Vec<String> = ('a'..='f').map(|key| format!("{key}: {}", hash.description)).collect();
         assert!(read(&hash.file()).unwrap() == expected, "seed {seed}");
         let mut copy = Vec::new();
-        copy_keys(&hash.file()[..], &mut copy, |key| key != b"a").unwrap();
+        copy_keys(&hash.file()[..], &mut copy, |slot| slot != crate::base::key_slot::SlotId::of_key(b"a")).unwrap();
         assert!(read(&copy).unwrap() == expected[1..], "seed {seed}");
         for (at, (type_byte, value)) in hash.forms.iter().enumerate() {
             let expected = if at < 2 { Err(PayloadError::Format) } else { Ok(hash.description.clone()) };

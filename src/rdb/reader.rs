@@ -16,6 +16,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::store::placement::Rules;
 use crate::types::features::Feature;
 use crate::types::rdb::checksum_reader::ChecksumReader;
 use crate::types::rdb::error::{RdbError, RdbFault};
@@ -234,7 +235,9 @@ impl<R: Read> RdbReader<R> {
                 opcode::AUX => {
                     source.read_string(&mut self.name)?;
                     source.read_string(&mut self.aux)?;
-                    if self.name == indexes::VERSIONS_FIELD && Definitions::is_stored_form(&self.aux) {
+                    if self.name == indexes::VERSIONS_FIELD && Definitions::is_stored_form(&self.aux)
+                        || self.name == super::RULES_FIELD && Rules::is_stored_form(&self.aux)
+                    {
                         return Ok(RdbEvent::CatalogItem(&self.aux));
                     } else if self.name != ACTIVE_TIMES {
                         return Ok(RdbEvent::Aux { name: &self.name, value: &self.aux });

@@ -12,6 +12,7 @@ use super::indexes;
 use crate::base::number::DecimalText;
 use crate::base::version::REDIS_VERSION;
 use crate::store::DbIndex;
+use crate::store::placement::Rules;
 use crate::store::value_reader::Item;
 use crate::types::features::{Feature, FeatureSet};
 use crate::types::rdb::format::{SavedKey, magic_for, opcode};
@@ -77,8 +78,8 @@ impl<W: Write> RdbWriter<W> {
         self.encoder.write_string(value)
     }
 
-    /// Writes the code of function libraries, and the [`Definitions::stored_forms`]. They must come before the first database.
-    /// The versions of indexes become an AUX field, which Redis ignores.
+    /// Writes the items of the catalog. They must come before the first database.
+    /// The rules and the versions of indexes become AUX fields, which Redis ignores.
     pub fn write_catalog<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> io::Result<()> {
         let mut definitions = Vec::new();
         for entry in entries {
@@ -86,6 +87,8 @@ impl<W: Write> RdbWriter<W> {
                 definitions.push(definition);
             } else if Definitions::is_stored_form(entry) {
                 self.write_aux(indexes::VERSIONS_FIELD, entry)?;
+            } else if Rules::is_stored_form(entry) {
+                self.write_aux(super::RULES_FIELD, entry)?;
             } else {
                 self.encoder.write_byte(opcode::FUNCTION)?;
                 self.encoder.write_string(entry)?;

@@ -2,6 +2,7 @@
 
 pub mod error;
 pub mod parser;
+pub mod raw_reply;
 pub mod reply;
 pub mod reply_parser;
 

@@ -147,6 +147,9 @@ async fn run(
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::for_process()));
     engine.tls.replace(load_tls(&config).inspect_err(|reason| tracing::error!("{reason}"))?);
     tokio::spawn(tls_reload::run(engine.clone()));
+    if config.has_standalone_port() {
+        engine.clients.use_cluster_wide_ids();
+    }
     acl_check::load_users(&engine.users, &config)?;
     acl_check::password_warning(&engine.users, &config).inspect(|warning| tracing::warn!("{warning}"));
     let lookup = Arc::new(lookup);

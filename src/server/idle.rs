@@ -60,6 +60,7 @@ fn ms_until_work(engine: &Engine, config: &Config) -> u64 {
 
 /// Returns the value of [`clock::steady_ms`] after which the directive `timeout` closes a client.
 pub(super) fn timeout_at_ms(client: &ClientHandle, timeout_ms: u64) -> Option<u64> {
-    let is_exempt = !client.kind().has_idle_timeout() || client.has_flag(flag::BLOCKED | flag::FORWARDED);
+    let is_exempt =
+        !client.kind().has_idle_timeout() || client.has_flag(flag::BLOCKED | flag::FORWARDED | flag::SHARD_SESSION);
     (timeout_ms > 0 && !is_exempt).then(|| client.last_active_ms.load(Ordering::Relaxed) + timeout_ms)
 }

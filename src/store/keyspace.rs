@@ -13,6 +13,7 @@ use super::indexer::KeyIndexer;
 use super::key_counts::KeyCounts;
 use super::lhd_clock::LhdTime;
 use super::occupied_slots::OccupiedSlots;
+use super::placement::{CurrentRules, Placement};
 use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard, SlotRef};
 use super::views::Views;
 use crate::base::hash::KeyHasher;
@@ -28,6 +29,7 @@ pub struct Keyspace {
     pub resized_with_expiries: Box<OccupiedSlots>,
     db_slots: Box<[DbSlots]>,
     pub counts: KeyCounts,
+    pub rules: CurrentRules,
     hasher: KeyHasher,
     database_count: DbIndex,
     /// Lower bound of all expiry times: no key and no hash field expires before this Unix time in milliseconds.
@@ -122,6 +124,7 @@ impl Keyspace {
             resized_with_expiries: Box::new(OccupiedSlots::new()),
             db_slots: DbSlots::groups(database_count),
             counts: KeyCounts::new(),
+            rules: CurrentRules::default(),
             hasher,
             database_count,
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
@@ -265,6 +268,11 @@ impl Keyspace {
     #[inline]
     pub fn access_clock(&self, now_ms: u64) -> AccessClock {
         AccessClock::at(now_ms, ClockFormat::unpack(self.clock_format.load(Ordering::Relaxed)), self.lhd_time.clock())
+    }
+
+    #[inline(always)]
+    pub fn placement(&self, db: DbIndex) -> Placement<'_> {
+        self.rules.placement(db)
     }
 
     pub fn hasher(&self) -> &KeyHasher {

@@ -71,7 +71,7 @@ impl ToolError {
             "NOAUTH" => Some("Give the password with --password, or in the environment variable REDISCLI_AUTH."),
             "WRONGPASS" => Some("Check --user, and --password or the environment variable REDISCLI_AUTH."),
             _ if self.reply().contains("cluster support disabled") => {
-                Some("If this address is the standalone-port of a group, name the port of the node instead.")
+                Some("If this address is a standalone-port, name the port of the node instead.")
             }
             _ => None,
         }

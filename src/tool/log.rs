@@ -37,12 +37,12 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The command changes nothing. It also works while a server uses the directory.
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
-#[command(group(clap::ArgGroup::new("which").required(true).args(["slot", "key"])))]
+#[command(group(clap::ArgGroup::new("which").required(true).multiple(true).args(["slot", "key"])))]
 pub struct LogArguments {
     /// The data directory, or the directory cairn-log in it
     #[arg(value_name = "DIR", value_parser = local_path())]
     directory: PathBuf,
-    /// The slot, 0 to 16383
+    /// The slot, 0 to 16383. For a key that a rule keeps together with others, give both --slot and --key
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..16384))]
     slot: Option<u16>,
     /// Print only changes of this key, in any database, and changes of its whole slot, such as FLUSHDB
@@ -76,8 +76,8 @@ pub fn run(arguments: &LogArguments) -> Result<ToolStatus, ToolError> {
     let mut path = log_path()?;
     let key = arguments.key.as_deref().map(OsStrExt::as_bytes);
     let slot = match (key, arguments.slot.and_then(SlotId::new)) {
-        (Some(key), _) => SlotId::of_key(key),
-        (None, Some(slot)) => slot,
+        (_, Some(slot)) => slot,
+        (Some(key), None) => SlotId::of_key(key),
         (None, None) => return Err("--slot or --key is needed".into()),
     };
     let open = |path: &Path| Disk::read_only(path).map(Arc::new).map_err(|error| ToolError::file(path, error));

@@ -7,6 +7,7 @@ use super::kind::with_kind;
 use super::rdb::primitives::RdbEncoder;
 use super::rebuild::{Rebuild, emit_part};
 use super::{Form, Part, RdbStart, ValueKind};
+use crate::base::key_slot::SlotId;
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{DbIndex, EntryRef, ValueType};
 
@@ -14,6 +15,7 @@ use crate::store::{DbIndex, EntryRef, ValueType};
 const LARGE_VALUE_BYTES: usize = 128 << 10;
 
 pub struct LargeKey {
+    pub slot: SlotId,
     pub db: DbIndex,
     pub key: Box<[u8]>,
     pub expiry_ms: Option<u64>,
@@ -27,7 +29,7 @@ pub struct LargeKey {
 impl LargeKey {
     /// Returns the key and all its items. Returns `None` if the value is small or packed, so that one step reads it.
     #[inline]
-    pub fn begin(db: DbIndex, entry: EntryRef<'_>, form: Form) -> Option<(LargeKey, UnreadItems)> {
+    pub fn begin(slot: SlotId, db: DbIndex, entry: EntryRef<'_>, form: Form) -> Option<(LargeKey, UnreadItems)> {
         let bytes =
             if entry.is_large() { entry.memory_bytes() } else { usize::from(entry.is_string()) * entry.value().len() };
         (bytes > LARGE_VALUE_BYTES).then(|| {
@@ -37,7 +39,18 @@ impl LargeKey {
                 let rdb_type = if let Form::Rdb(peer) = form { Some(Kind::rdb_type(entry, peer)) } else { None };
                 (Box::new(head) as Box<dyn Any + Send + Sync>, items, rdb_type)
             });
-            (LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), rdb_type, value_type, head }, items)
+            (
+                LargeKey {
+                    slot,
+                    db,
+                    key: entry.key().into(),
+                    expiry_ms: entry.expiry_ms(),
+                    rdb_type,
+                    value_type,
+                    head,
+                },
+                items,
+            )
         })
     }
 

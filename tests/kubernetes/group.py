@@ -104,6 +104,10 @@ def group(kubelet):
         release.upgrade({"group.replicas": 3})
     with release.step("two replicas again", 1, 2):
         release.upgrade({"group.replicas": 2})
+    with release.step("a second shard", 2, 2):
+        release.upgrade({"group.shards": 2})
+    with release.step("one shard again", 1, 2):
+        release.upgrade({"group.shards": 1})
     with release.step("deletion of the primary", 1, 2), release.keeping_two_pods():
         release.kubectl("delete", "pod", release.primary())
     release.uninstall()

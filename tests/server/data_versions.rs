@@ -53,6 +53,26 @@ const VERSION_1: &str = r#"
 "#;
 
 #[test]
+fn the_rules_of_version_1_are_read() {
+    let (with_log, with_snapshot) = (Directory::new(), Directory::new());
+    copy("rules-v1", &with_log);
+    fs::create_dir_all(with_snapshot.path("data")).unwrap();
+    let snapshot = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/rules-v1.rdb");
+    fs::copy(snapshot, with_snapshot.path("data/dump.rdb")).unwrap();
+    for directory in [with_log, with_snapshot] {
+        let conversation = r#"
+            DBSIZE => :3
+            MGET job:1 other => ["one" "two"]
+            LRANGE job:list 0 -1 => ["a" "b"]
+            SELECT 1
+            GET job:1 => "three"
+            SWAPDB 1 2 => contains "same rules"
+        "#;
+        check_replies(&mut directory.serve("data", &[]).client(), conversation);
+    }
+}
+
+#[test]
 fn version_1_is_read() {
     assert_read("data-v1", 9, VERSION_1);
 }

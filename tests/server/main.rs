@@ -71,6 +71,7 @@ mod search_vectors;
 mod series;
 mod service;
 mod sets;
+mod shards;
 mod sketches;
 mod sorted_sets;
 mod stray_keys;

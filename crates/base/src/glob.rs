@@ -61,6 +61,11 @@ pub fn matches_all_with(pattern: &[u8], prefix: &[u8]) -> bool {
     ends_with_star && (matches(pattern, prefix, false) || pattern.iter().all(|byte| *byte == b'*'))
 }
 
+/// Returns the pattern that matches only `text`.
+pub fn escape(text: &[u8]) -> Vec<u8> {
+    text.iter().flat_map(|byte| b"*?[\\".contains(byte).then_some(b'\\').into_iter().chain([*byte])).collect()
+}
+
 /// Returns true if the pattern contains `*`, `?` or `[`.
 pub fn has_wildcards(pattern: &[u8]) -> bool {
     pattern.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['))

@@ -230,6 +230,16 @@ impl DoubleText {
     }
 }
 
+/// Formats a size in a readable unit: B, K, M, G, T or P.
+pub fn format_bytes(bytes: u64) -> String {
+    const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];
+    if bytes < 1024 {
+        return format!("{bytes}B");
+    }
+    let power = (bytes.ilog2() / 10).min(UNITS.len() as u32);
+    format!("{:.2}{}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power as usize - 1])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,6 +91,13 @@ impl SlotSet {
             .flat_map(|(at, word)| bits(*word).filter_map(move |bit| SlotId::new((at * 64 + bit) as u16)))
     }
 
+    /// Returns the first slot whose index is at least `index`.
+    pub fn first_from(&self, index: usize) -> Option<SlotId> {
+        let words = self.0.iter().enumerate().skip(index / 64);
+        let mut indexes = words.flat_map(|(at, word)| bits(*word).map(move |bit| at * 64 + bit));
+        indexes.find(|found| *found >= index).and_then(|found| SlotId::new(found as u16))
+    }
+
     /// Returns the ranges as text, for example "0-9 12-12".
     pub fn range_text(&self) -> String {
         let range = |(first, last): (SlotId, SlotId)| format!("{}-{}", first.number(), last.number());

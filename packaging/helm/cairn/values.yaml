@@ -27,8 +27,12 @@ tls:
 group:
   # An upgrade cannot change this.
   enabled: false
-  # At least 2, because a failover needs two of three pods.
+  # Change only one of these two numbers in each upgrade. Clients see one server with any number of shards.
+  shards: 1
+  # Replicas of each primary. At least 2, because a failover needs two of three pods.
   replicas: 2
+  # Adds the second shard even if programs need a rule of `cairn cluster keep-together`.
+  force: false
 
 cluster:
   # Without this and group.enabled, the chart runs one server. An upgrade cannot change this.

@@ -176,6 +176,8 @@ pub(super) struct Moves {
 /// What the moves mean for the commands of clients. Part of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MovingSlots {
+    /// Slots of this shard that are being copied to another shard. They include `held`.
+    pub leaving: SlotSet,
     /// Slots of this shard whose commands must wait.
     pub held: SlotSet,
     /// The held slots whose commands get an error instead.
@@ -209,7 +211,10 @@ impl ClusterState {
                 if !self.is_in_my_shard(slot) {
                     moving.hidden.extend(kind.map(|_| slot));
                     moving.importing.extend((kind == Some(RecordKind::Import)).then_some(slot));
-                } else if one.phase.holds_slots() {
+                } else if !one.phase.holds_slots() {
+                    moving.leaving.extend(matches!(one.phase, Phase::Export(_)).then_some(slot));
+                } else {
+                    moving.leaving.insert(slot);
                     moving.held.insert(slot);
                     moving.overdue.extend(one.is_overdue.then_some(slot));
                 }
@@ -380,6 +385,7 @@ impl ClusterState {
         let (now_ms, one) = (self.environment.now_ms, &mut self.moves.running[at]);
         debug_assert!(!one.has_link || !matches!(phase, Phase::Inherited(_) | Phase::Ended), "the connection is open");
         let before = (one.record_kind(), one.phase.is_handover(), one.phase.holds_slots());
+        let was_export = matches!(one.phase, Phase::Export(_));
         (one.phase, one.since_ms, one.offset, one.is_synced) = (phase, now_ms, self.environment.offset, false);
         if phase.is_handover() {
             one.handover_began_ms.get_or_insert(now_ms);
@@ -387,7 +393,8 @@ impl ClusterState {
             one.pause_ms = now_ms.saturating_sub(began_ms);
         }
         self.changes.config |= before.0 != one.record_kind();
-        self.changes.topology |= before != (one.record_kind(), phase.is_handover(), phase.holds_slots());
+        self.changes.topology |= before != (one.record_kind(), phase.is_handover(), phase.holds_slots())
+            || was_export != matches!(phase, Phase::Export(_));
         if phase.waits_for_copies() {
             self.run_task(at, MoveTask::SyncLog);
             // The request would change the final offset of a manual failover.

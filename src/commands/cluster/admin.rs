@@ -175,15 +175,16 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     })
 }
 
-/// Forgets the indexes, and counts the reset. So neither this node nor a restore of its directory changes the indexes of
+/// Forgets the indexes and the rules, and counts the reset. So neither this node nor a restore of its directory changes the indexes of
 /// its next cluster.
 fn leave_indexes(cx: &mut Cx<'_>) -> CommandResult {
-    let has_indexes = !cx.engine().catalog.current().indexes.is_empty();
+    let catalog = cx.engine().catalog.current();
+    let has_indexes = !catalog.indexes.is_empty() || !catalog.rules.all().is_empty();
     if !has_indexes && cx.keyspace.slots.slot(SlotId::CATALOG).sequence() == 0 {
         return Ok(());
     }
     let changed = change_catalog(cx, |catalog| {
-        catalog.indexes = Definitions::default();
+        (catalog.indexes, catalog.rules) = (Definitions::default(), Default::default());
         catalog.history.reset_count += 1;
         Ok(())
     });

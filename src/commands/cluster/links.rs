@@ -2,11 +2,17 @@
 
 use super::{error, read};
 use crate::base::number::parse_u64;
+use crate::base::slot_set::SlotSet;
 use crate::cluster::shared::Entry;
+use crate::commands::script::eval::register_script;
 use crate::engine::clients::flag;
-use crate::engine::clients::session::BlockedOn;
+use crate::engine::clients::session::{BlockedOn, CloseMode};
 use crate::engine::cluster::shared::{SharedGoal, SharedWait};
+use crate::engine::messages::pubsub::SubscriptionKind;
+use crate::engine::script::Retention;
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::scripts::compile_script;
+use crate::execution::session_state;
 use crate::resp::{ReplyError, encode_command};
 
 /// CLUSTER FORWARD node-id: turns the connection into a link. See `net/forwarding`.
@@ -18,6 +24,49 @@ pub fn forward(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(error("This connection gets messages"));
     }
     cx.session.blocked_on = Some(BlockedOn::Forwarding);
+    Ok(())
+}
+
+/// CLUSTER PART subcommand [argument ...]: what a router needs from a shard session. See `net/routing`.
+pub fn part(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let engine = cx.engine();
+    match args[2..] {
+        _ if !cx.session.is_shard_session() => return Err(error("Only the nodes of a cluster use CLUSTER PART")),
+        [b"SESSION", state] => {
+            if session_state::restore(state, cx.session, engine, cx.lookup, &mut Vec::new()).is_none() {
+                cx.session.close_mode = CloseMode::CloseAfterReply;
+                return Err(error("A shard lacks the user or the database of this client"));
+            }
+            cx.reply.ok();
+        }
+        [b"ASKING"] => {
+            cx.session.is_asking = true;
+            cx.reply.ok();
+        }
+        [b"SCRIPT", body] => {
+            register_script(cx, compile_script(cx, body)?, Retention::Evictable);
+            cx.reply.ok();
+        }
+        // The slots whose keys a command without keys sees now.
+        [b"SLOTS"] => {
+            let is_current =
+                !engine.cluster.is_topology_new() && !engine.is_replica() && engine.cluster.has_permission();
+            let topology = engine.cluster.topology().filter(|_| is_current);
+            let mut bytes = Vec::new();
+            topology.map_or(SlotSet::default(), |topology| topology.whole_slots()).write_to(&mut bytes);
+            cx.reply.bulk(&bytes);
+        }
+        [b"RECEIVERS", kind, channel] => {
+            let kind = if kind == b"SHARD" { SubscriptionKind::ShardChannel } else { SubscriptionKind::Channel };
+            cx.reply.integer(engine.pubsub.receiver_count(kind, channel) as i64);
+        }
+        [b"PATTERNS"] => {
+            let patterns = engine.pubsub.patterns();
+            cx.reply.array(patterns.len());
+            patterns.iter().for_each(|pattern| cx.reply.bulk(pattern));
+        }
+        _ => return Err(ReplyError::Syntax),
+    }
     Ok(())
 }
 

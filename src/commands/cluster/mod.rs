@@ -4,6 +4,7 @@ mod admin;
 mod links;
 mod moves;
 mod nodes;
+mod rules;
 mod scan;
 mod slot_keys;
 mod slot_stats;
@@ -15,6 +16,7 @@ pub use admin::*;
 pub use links::*;
 pub use moves::*;
 pub use nodes::*;
+pub use rules::*;
 pub use scan::*;
 pub use slot_keys::*;
 pub use slot_stats::*;
@@ -89,6 +91,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         &mut cx.reply,
         "CLUSTER",
         &[
+            "ADDRULE <db> <prefix> <slot>",
+            "    Keep the keys with this prefix in one slot. It changes only this shard.",
             "ADDSLOTS <slot> [<slot> ...]",
             "    Give slots to this node.",
             "ADDSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
@@ -101,6 +105,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Return how many voters cannot reach the node.",
             "COUNTKEYSINSLOT <slot>",
             "    Return the number of keys in the slot.",
+            "DELRULE <db> <prefix>",
+            "    Remove a rule of ADDRULE from this shard.",
             "DELSLOTS <slot> [<slot> ...]",
             "    Leave slots without an owner, as this node sees them.",
             "DELSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
@@ -144,6 +150,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Make this node a replica of another, or an empty primary.",
             "RESET [HARD|SOFT]",
             "    Remove this node from the cluster.",
+            "RULES",
+            "    Return the rules of ADDRULE.",
             "SAVECONFIG",
             "    Write the state of the cluster to the disk.",
             "SET-CONFIG-EPOCH <epoch>",

@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use super::{error, parse_id, read, require_cluster};
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::cluster::message::TYPE_NAMES;
 use crate::cluster::node::Node;
 use crate::execution::context::{CommandResult, Cx};
@@ -35,7 +34,7 @@ pub fn myshardid(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 /// CLUSTER KEYSLOT key
 pub fn keyslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
-    cx.reply.integer(i64::from(SlotId::of_key(args[2]).number()));
+    cx.reply.integer(i64::from(cx.keyspace.placement().slot(args[2]).number()));
     Ok(())
 }
 
@@ -107,6 +106,9 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
     let links_over_limit = cx.engine().cluster.links_over_limit.get();
+    let rules = cx.engine().keyspace.rules.load();
+    let mut unruled = cx.engine().undeclared_databases();
+    unruled.retain(|db| rules.all().iter().all(|rule| u64::from(rule.db) != *db));
     read(cx, |state| {
         let (mut failed, mut suspected) = (0, 0);
         let assigned: usize = state.nodes().map(|(_, node)| node.slot_count).sum();
@@ -135,6 +137,9 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         voters.next.iter().for_each(|next| field("cluster_next_voters", next));
         if state.myself().profile.standalone_ports != Default::default() {
             field("cluster_my_standalone", &1);
+        }
+        if !unruled.is_empty() {
+            field("cluster_databases_without_rule", &Vec::from_iter(unruled.iter().map(u64::to_string)).join(","));
         }
         if state.myself().profile.is_witness {
             field("cluster_my_witness", &1);

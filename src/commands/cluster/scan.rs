@@ -82,7 +82,7 @@ pub fn clusterscan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if cursor.zip(chosen).is_some_and(|(cursor, slot)| cursor.slot != slot) {
         return Err(ReplyError::new("ERR Cursor slot mismatch with SLOT argument"));
     }
-    let matching = options.pattern.and_then(slot_of_pattern);
+    let matching = options.pattern.and_then(|pattern| slot_of_pattern(cx.keyspace.placement(), pattern));
     let (only, mut page) = (chosen.or(matching), ScanPage::default());
     let next = match cursor {
         _ if matching.is_some() && matching != only => None,

@@ -157,8 +157,11 @@ pub fn unblock(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(cx.unknown_subcommand(args)),
     };
     let id = parse_i64(args[2]).ok_or(ReplyError::NotAnInteger)?;
-    let client = u64::try_from(id).ok().and_then(|id| cx.engine().clients.get(id));
-    let ended = client.is_some_and(|client| {
+    let (clients, id) = (&cx.engine().clients, u64::try_from(id).unwrap_or(0));
+    // The command of a routed client blocks one of its shard sessions.
+    let mut found = if cx.session.is_shard_session() { clients.all() } else { Vec::from_iter(clients.get(id)) };
+    found.retain(|client| client.shown_id == id);
+    let ended = found.iter().any(|client| {
         let blocked = client.blocked_on_keys.lock().clone();
         if blocked.is_some_and(|blocked| blocked.unblock(with_error)) {
             return true;

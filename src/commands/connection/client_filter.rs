@@ -196,13 +196,13 @@ impl<'a> ClientFilter<'a> {
     /// Skips connections that were killed but are not closed yet. With the filter ID, the result has the order of its ids.
     /// A client of `standalone-port` finds only other such clients, and so no links between the nodes.
     pub fn find(&self, cx: &Cx<'_>) -> Vec<Arc<ClientHandle>> {
-        let (clients, own_id) = (&cx.engine().clients, cx.session.handle.id);
+        let (clients, own_id) = (&cx.engine().clients, cx.session.handle.shown_id);
         let mut found = match self.conditions.iter().find(|(name, _)| name == "ID") {
             Some((_, Condition::Ids(ids))) => ids.iter().filter_map(|id| clients.get(*id)).collect(),
             _ => clients.all(),
         };
         found.retain(|client| {
-            let is_hidden = cx.session.is_standalone() && !client.has_flag(flag::STANDALONE);
+            let is_hidden = cx.session.is_standalone() && !client.is_standalone_client();
             let is_skipped = is_hidden || client.is_killed() || self.skips_self && client.id == own_id;
             let mut others = self.conditions.iter().filter(|(name, _)| name != "ID");
             !is_skipped && others.all(|(name, condition)| condition.is_met(client, own_id) != name.starts_with("NOT-"))

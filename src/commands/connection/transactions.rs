@@ -3,7 +3,6 @@
 //! The dispatcher queues the commands between MULTI and EXEC. Before EXEC runs, the dispatcher locks all slots of these
 //! commands and of the watched keys. So a transaction is atomic for other clients.
 
-use crate::base::key_slot::SlotId;
 use crate::execution::transactions::{run_transaction, unwatch_all};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -38,8 +37,8 @@ pub fn watch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         for key in &args[1..] {
             // This usually removes an expired key, whose later removal would count as a change.
             let existed = cx.keyspace.exists_no_touch(key);
-            let session = &mut cx.session;
-            cx.keyspace.slots.with_slot(SlotId::of_key(key), |slot| session.watch(slot, key, existed));
+            let (session, id) = (&mut cx.session, cx.keyspace.locate(key).slot);
+            cx.keyspace.slots.with_slot(id, |slot| session.watch(id, slot, key, existed));
         }
     }
     cx.reply.ok();

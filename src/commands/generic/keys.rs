@@ -18,7 +18,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyWriter};
 use crate::store::entry_table::{CURSOR_END, scan_position};
 use crate::store::keyspace::{Change, ObserverId, SlotObserver};
-use crate::store::{DbIndex, SlotGuard};
+use crate::store::{DbIndex, Placement, SlotGuard};
 
 /// A database with up to this many keys is listed while the command holds all slots.
 const LOCKED_KEYS_MAX: u64 = 2000;
@@ -26,18 +26,19 @@ const LOCKED_KEYS_MAX: u64 = 2000;
 const KEYS_PER_LOCK: usize = 500;
 
 pub fn needs_all_slots(args: &[&[u8]]) -> bool {
-    args.get(1).is_some_and(|pattern| slot_of_pattern(pattern).is_none())
+    args.get(1).is_some_and(|pattern| slot_of_pattern(Placement::ByName, pattern).is_none())
 }
 
 /// KEYS pattern
 pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let only = slot_of_pattern(args[1]);
+    let only = slot_of_pattern(cx.keyspace.placement(), args[1]);
     require_complete(cx, only)?;
     let (engine, db, now_ms) = (cx.worker.engine.clone(), cx.keyspace.db, cx.keyspace.now_ms());
     let query = Query { engine, db, now_ms, pattern: args[1].to_vec() };
     let keyspace = cx.keyspace.shared_keyspace();
     let slots = only.map_or_else(|| keyspace.slots_of(db).with_keys.iter().collect(), |id| vec![id]);
-    if only.is_none() && cx.can_use_pool() && cx.keyspace.key_count() > LOCKED_KEYS_MAX {
+    let has_all_slots = only.is_none() && cx.keyspace.slots.has_all_locked();
+    if has_all_slots && cx.can_use_pool() && cx.keyspace.key_count() > LOCKED_KEYS_MAX {
         let listing = Listing::begin(query, slots);
         cx.reply_from_pool(args, move |reply, _| listing.write(reply));
         return Ok(());

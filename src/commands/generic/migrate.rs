@@ -129,7 +129,7 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         };
     }
     assert!(cx.keyspace.slots.has_serial_lock(), "no script with undeclared keys runs when a migration begins");
-    let slots = request.keys.iter().map(|migrated_key| SlotId::of_key(&migrated_key.key)).collect();
+    let slots = request.keys.iter().map(|migrated_key| cx.keyspace.placement().slot(&migrated_key.key)).collect();
     let migrating_slots =
         MigratingSlots::begin(&cx.worker.engine, slots, |id, state| cx.keyspace.slots.slot(id).set_state(state, true));
     let no_reply = matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip);
@@ -182,7 +182,7 @@ pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result
         if job.is_copy || !*must_delete {
             continue;
         }
-        let mut slots: SmallVec<[SlotId; 16]> = smallvec![SlotId::of_key(&migrated.key)];
+        let mut slots: SmallVec<[SlotId; 16]> = smallvec![engine.keyspace.placement(job.db).slot(&migrated.key)];
         let locked = blocking::with_locked_slots(worker, lookup, &mut slots, |cx| {
             cx.keyspace.db = job.db;
             let deleted = delete_migrated_key(cx, &migrated.key);

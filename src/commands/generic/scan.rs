@@ -8,13 +8,18 @@
 
 use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
 use crate::base::glob;
-use crate::base::key_slot::{SLOT_COUNT, SlotId, hashed_part};
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::slot_set::SlotSet;
 use crate::engine::command_keyspace::Rerun;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyWriter;
+use crate::store::Placement;
 use crate::store::entry_table::SHORT_CURSOR_BITS;
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+const FINGERPRINT_SHIFT: u32 = SLOT_BITS + SHORT_CURSOR_BITS;
+/// With this length, a cursor stays below 2^53, which JavaScript can hold.
+const FINGERPRINT_BITS: u32 = 53 - FINGERPRINT_SHIFT;
 
 /// Position of a scan. Clients see it as one number:
 ///
@@ -23,6 +28,9 @@ const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 /// - bits 31 to 45: the low 15 bits of `position`
 ///
 /// Only very large tables use the last part; see [`SHORT_CURSOR_BITS`]. So a cursor normally fits in an `i32`.
+///
+/// A position means nothing to a server with another hash function. So on `standalone-port`, the last part is a
+/// fingerprint of this function. If it differs, the scan repeats the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ScanCursor {
     slot: u16,
@@ -46,10 +54,9 @@ impl ScanCursor {
 
 /// Returns the only slot whose keys can match `pattern`. Returns `None` if the start of the pattern does not determine
 /// the slot.
-pub(in crate::commands) fn slot_of_pattern(pattern: &[u8]) -> Option<SlotId> {
+pub(in crate::commands) fn slot_of_pattern(placement: Placement<'_>, pattern: &[u8]) -> Option<SlotId> {
     let (prefix, whole) = glob::literal_prefix(pattern);
-    let is_known = whole || hashed_part(&prefix).len() < prefix.len();
-    is_known.then(|| SlotId::of_key(&prefix))
+    if whole { Some(placement.slot(&prefix)) } else { placement.slot_of_prefix(&prefix) }
 }
 
 /// Fails if a refused slot could have keys of the reply. `only` is the result of [`slot_of_pattern`].
@@ -93,33 +100,89 @@ impl ScanPage {
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let cursor = ScanCursor::decode(parse_cursor(args[1])?);
+    let number = parse_cursor(args[1])?;
     let options = ScanOptions::parse(&args[2..], ExtraOption::Type)?;
-    let only = options.pattern.and_then(slot_of_pattern);
-    let (mut number, mut position) = (cursor.slot, Some(cursor.position));
+    let only = slot_of_pattern(cx.keyspace.placement(), options.pattern.unwrap_or(b"*"));
     let mut page = ScanPage::default();
-    while !page.is_full(&options) {
-        let Some(id) = SlotId::new(number) else { break };
-        let Some(from) = position.filter(|_| only.is_none_or(|only| only == id)) else {
-            let next = match only {
-                Some(only) => Some(only).filter(|only| *only > id),
-                None => cx.engine().keyspace.slots_of(cx.keyspace.db).with_keys.iter_from(id.index() + 1).next(),
-            };
-            (number, position) = (next.map_or(SLOT_COUNT as u16, SlotId::number), Some(0));
-            continue;
-        };
-        position = page.scan_slot(cx, &options, id, from);
-    }
-    require_complete(cx, only)?;
-    if position.is_none() {
-        number += 1;
-    }
-    let next = match SlotId::new(number) {
-        Some(_) => ScanCursor { slot: number, position: position.unwrap_or(0) }.encode(),
-        None => 0,
+    let next = match cx.session.is_standalone() {
+        true => scan_with_fingerprint(cx, number, &options, only, &mut page),
+        false => scan_slots(cx, ScanCursor::decode(number), &options, (only, SLOT_COUNT as u16), &mut page)
+            .map_or(0, ScanCursor::encode),
     };
+    require_complete(cx, only)?;
     reply_scan(&mut cx.reply, next, page.found, &page.keys);
     Ok(())
+}
+
+/// Fills the page with the keys of the slots before `end`. Returns the next cursor, or `None` after the last slot.
+fn scan_slots(
+    cx: &mut Cx<'_>,
+    cursor: ScanCursor,
+    options: &ScanOptions<'_>,
+    (only, end): (Option<SlotId>, u16),
+    page: &mut ScanPage,
+) -> Option<ScanCursor> {
+    let (mut number, mut position) = (cursor.slot, Some(cursor.position));
+    while !page.is_full(options) {
+        let Some(id) = SlotId::new(number).filter(|_| number < end) else { break };
+        let Some(from) = position.filter(|_| only.is_none_or(|only| only == id)) else {
+            let next = match only {
+                Some(only) => Some(only.number()).filter(|only| *only > number).unwrap_or(SLOT_COUNT as u16),
+                None => {
+                    let mut used = cx.engine().keyspace.slots_of(cx.keyspace.db).with_keys.iter_from(id.index() + 1);
+                    used.next().map_or(end, |next| next.number().min(end))
+                }
+            };
+            (number, position) = (next, Some(0));
+            continue;
+        };
+        position = page.scan_slot(cx, options, id, from);
+    }
+    let slot = SlotId::new(number + u16::from(position.is_none()))?.number();
+    Some(ScanCursor { slot, position: position.unwrap_or(0) })
+}
+
+/// Scans for a client of `standalone-port`, up to the first slot that this node lacks. Returns the next cursor.
+fn scan_with_fingerprint(
+    cx: &mut Cx<'_>,
+    number: u64,
+    options: &ScanOptions<'_>,
+    only: Option<SlotId>,
+    page: &mut ScanPage,
+) -> u64 {
+    let cluster = &cx.engine().cluster;
+    let fingerprint = cx.engine().keyspace.hasher().hash(b"cursor") >> (u64::BITS - FINGERPRINT_BITS);
+    let known_bits = if number >> FINGERPRINT_SHIFT == fingerprint { FINGERPRINT_SHIFT } else { SLOT_BITS };
+    let mut cursor = ScanCursor::decode(number % (1 << known_bits));
+    let count = cluster.topology_count();
+    let topology = cluster.topology().filter(|_| cluster.is_routed() && !cx.in_exec);
+    let is_served = |slot: SlotId| topology.as_ref().is_none_or(|topology| topology.has_whole_slot(slot));
+    if let Some(only) = only.filter(|only| only.number() > cursor.slot) {
+        if !is_served(only) {
+            return only.number().into();
+        }
+        cursor = ScanCursor { slot: only.number(), position: 0 };
+    }
+    let lacking = topology.as_ref().map(|topology| SlotSet::all().without(&topology.whole_slots()));
+    let end =
+        lacking.and_then(|lacking| lacking.first_from(cursor.slot.into())).map_or(SLOT_COUNT as u16, SlotId::number);
+    let is_applied = !cluster.is_topology_new() && !cx.engine().is_replica();
+    let mut next = scan_slots(cx, cursor, options, (only, end), page);
+    // The low bits of a position have no place in the cursor.
+    let short = |position: u32| position >> ScanCursor::LOW_BITS << ScanCursor::LOW_BITS;
+    if let Some(ScanCursor { slot, position: first }) = next.filter(|next| next.position != short(next.position)) {
+        let (id, mut position) = (SlotId::new(slot).expect("the slot of a cursor"), Some(first));
+        while let Some(from) = position.filter(|position| short(*position) == short(first)) {
+            page.seen = options.count - 1;
+            position = page.scan_slot(cx, options, id, from);
+        }
+        let slot = SlotId::new(slot + u16::from(position.is_none()));
+        next = slot.map(|slot| ScanCursor { slot: slot.number(), position: short(position.unwrap_or(0)) });
+    }
+    if topology.is_some() && (end == cursor.slot || !is_applied || cluster.topology_count() != count) {
+        cx.keyspace.slots.rerun = Some(Rerun::Elsewhere);
+    }
+    next.map_or(0, |next| next.encode() | if next.position == 0 { 0 } else { fingerprint << FINGERPRINT_SHIFT })
 }
 
 /// RANDOMKEY
@@ -328,7 +391,7 @@ mod tests {
 
     #[test]
     fn slot_of_a_pattern() {
-        let slot = |pattern: &str| slot_of_pattern(pattern.as_bytes());
+        let slot = |pattern: &str| slot_of_pattern(Placement::ByName, pattern.as_bytes());
         assert_eq!(slot("{user}:*"), Some(SlotId::of_key(b"user")));
         assert_eq!(slot("a{user}*"), Some(SlotId::of_key(b"user")));
         assert_eq!(slot("plain"), Some(SlotId::of_key(b"plain")));

@@ -5,7 +5,6 @@
 //! keys in their arguments.
 
 use crate::base::double::parse_double;
-use crate::base::key_slot::{SlotId, hashed_part};
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::messages::notify;
 use crate::execution::acl_check::may_read_all_keys;
@@ -14,6 +13,7 @@ use crate::execution::effects::must_propagate_result;
 use crate::execution::keys::{self, KeyRef, KeyRefs};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::resp::ReplyError;
+use crate::store::Placement;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::hash::HashRef;
 use crate::store::lazyfree;
@@ -46,10 +46,11 @@ impl<'a> SortPattern<'a> {
         }
     }
 
-    /// Returns true if all keys that the pattern can find are in this slot. This requires a hash tag before the `*`.
-    fn stays_in(&self, slot: SlotId) -> bool {
+    /// Returns true if all keys that the pattern can find are in the slot of `key`. This requires a hash tag before the `*`,
+    /// or a rule.
+    fn stays_with(&self, key: &[u8], placement: Placement<'_>) -> bool {
         let SortPattern::Key { before, .. } = self else { return true };
-        hashed_part(before).len() < before.len() && SlotId::of_key(before) == slot
+        placement.slot_of_prefix(before) == Some(placement.slot(key))
     }
 
     /// Like `look_up`, and adds the size of the value to `copied_bytes`. Many items can find the same large value, so
@@ -74,7 +75,7 @@ impl<'a> SortPattern<'a> {
         };
         let (now_ms, key) = (cx.keyspace.now_ms(), [before, item, after].concat());
         let Some(entry) = cx.keyspace.read(&key) else {
-            return cx.engine().slots.require_intact(SlotId::of_key(&key)).map(|()| None);
+            return cx.engine().slots.require_intact(cx.keyspace.placement().slot(&key)).map(|()| None);
         };
         Ok(match (field, entry.value_type()) {
             (None, ValueType::String) => Some(entry.load()?.value().to_vec()),
@@ -159,8 +160,12 @@ impl<'a> SortRequest<'a> {
 /// Fails if the client must not use patterns. A pattern can read any key, so the client needs access to all keys.
 fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str, pattern: &SortPattern<'_>) -> Result<(), ReplyError> {
     let denied = |reason| Err(ReplyError::Text(format!("ERR {option} option of SORT denied {reason}").into()));
-    if cx.is_cluster_mode() && !cx.session.is_from_primary_or_file() && !pattern.stays_in(SlotId::of_key(args[1])) {
-        return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
+    if !cx.session.is_from_primary_or_file() && !pattern.stays_with(args[1], cx.keyspace.placement()) {
+        if cx.is_cluster_mode() || cx.sees_one_of_several_shards() {
+            return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
+        } else if cx.session.is_standalone() {
+            cx.engine().note_undeclared_keys(cx.keyspace.db);
+        }
     }
     if !may_read_all_keys(cx.session, cx.command, args) {
         return denied("due to insufficient ACL permissions.");

@@ -149,7 +149,8 @@ impl<'a> QueryInstant<'a> {
         let read_live = |series: &Series, expiry_ms: Option<u64>| {
             expiry_ms.is_none_or(|ms| self.now_ms <= ms).then(|| read(series))
         };
-        let result = self.with_value(access, (SlotId::of_key(key), db, key), |present| {
+        let slot = access.slot_of(db, key);
+        let result = self.with_value(access, (slot, db, key), |present| {
             match self.view.series(key, present, read_live).map(Option::flatten) {
                 Ok(Some((result, key_use))) => (Ok(Some(result)), key_use),
                 other => (other.map(|_| None), Use::Ignored),

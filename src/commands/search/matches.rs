@@ -6,11 +6,11 @@ use std::time::Duration;
 use cairn_search::{AggregateError, Order, Query, QueryError, QueryOptions, SearchOptions};
 
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
 use crate::engine::search::{LiveIndex, SlotAccess, SlotBusy};
 use crate::execution::Cx;
 use crate::resp::{ErrorClass, ReplyError};
+use crate::store::indexer::INDEXED_DB;
 
 pub(super) const REFUSED_SLOTS: ReplyError =
     ReplyError::of_class(ErrorClass::ServerState, "MISCONF Some slots are refused, so the index lacks their keys");
@@ -146,6 +146,6 @@ pub(super) fn keys_up_to(cx: &mut Cx<'_>, live: &Arc<LiveIndex>, last_id: u64) -
         }
     };
     let hidden = engine.cluster.topology().map(|topology| topology.moving.hidden.clone()).unwrap_or_default();
-    keys.retain(|key| !hidden.contains(SlotId::of_key(key)));
+    keys.retain(|key| !hidden.contains(engine.keyspace.placement(INDEXED_DB).slot(key)));
     Ok(keys)
 }

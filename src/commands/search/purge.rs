@@ -10,7 +10,6 @@ use super::matches::keys_up_to;
 use super::{NO_INDEX, require_indexed_keys};
 use crate::acl::selector::WRITE;
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::search::SlotAccess;
@@ -100,7 +99,7 @@ pub(super) fn prepare_removal(
     require_indexed_keys(cx)?;
     let live = cx.engine().indexes.find(name).ok_or(NO_INDEX)?;
     let mut keys = keys_up_to(cx, &live, last_id)?;
-    let kept = keys.extract_if(.., |key| !live.may_delete(key)).count();
+    let kept = keys.extract_if(.., |key| !live.may_delete(cx.keyspace.slot_of(INDEXED_DB, key), key)).count();
     if kept > 0 && removal != Keys::Expire {
         return Err(MAY_BE_OLD);
     } else if kept > 0 {
@@ -121,7 +120,7 @@ pub(super) fn remove_keys(cx: &mut Cx<'_>, keys: &[Vec<u8>]) {
         if let Some(entry) = cx.keyspace.remove(key) {
             lazyfree::free_entry(entry);
             cx.keyspace.notify(KeyspaceEvents::GENERIC, "del", key);
-            cx.keyspace.add_effect(SlotId::of_key(key), INDEXED_DB, &[b"DEL", key]);
+            cx.keyspace.add_effect(cx.keyspace.slot_of(INDEXED_DB, key), INDEXED_DB, &[b"DEL", key]);
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::engine::Engine;
 use crate::engine::search::query_memory::QueryMemory;
 use crate::engine::search::{LiveIndex, SlotAccess};
 use crate::store::EntryRef;
+use crate::store::indexer::INDEXED_DB;
 use crate::store::views::Subject;
 
 /// On a worker, the limit for the size of a request, of a value, and of the new documents to invert.
@@ -282,7 +283,7 @@ fn take_snapshot(
     must_stop: &dyn Fn() -> bool,
 ) -> Result<Snapshot, Stop> {
     let keys = selection.keys.as_ref().filter(|keys| keys.len() <= LOOKED_UP_KEYS_MAX);
-    let keys = keys.map(|keys| keys.iter().map(|key| (SlotId::of_key(key), *key)).collect::<Vec<_>>());
+    let keys = keys.map(|keys| keys.iter().map(|key| (access.slot_of(INDEXED_DB, key), *key)).collect::<Vec<_>>());
     let find = |(slot, key): (SlotId, &[u8])| Some((live.document_id(slot, key)?, slot.number()));
     let (mut snapshot, documents) = instant.begin(access, must_stop, || {
         (live.snapshot(), keys.map(|keys| keys.into_iter().filter_map(find).collect::<Vec<_>>()))

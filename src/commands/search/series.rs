@@ -9,7 +9,6 @@ use super::call::{Call, Deadline, Runner, run_on_worker_or_pool};
 use super::cluster::collect_series_parts;
 use super::instant::{QueryInstant, Use};
 use super::matches::{REFUSED_SLOTS, Stop};
-use crate::base::key_slot::SlotId;
 use crate::cluster::coverage::{Assignment, Layout, Remainder};
 use crate::commands::series::links::{SPLIT_RULE, moves_key_by_key};
 use crate::commands::series::selection::{Failure, Kind, Part, Selection};
@@ -108,14 +107,15 @@ pub(super) fn shard_part(
         return Err(Stop::Outdated);
     }
     let (mut keys, slots, mut found) = (reader.candidates(runner)?, layout.answerable(asked), Vec::new());
-    keys.retain(|key| slots.contains(SlotId::of_key(key)) && !asked.counted_keys.contains(&key[..]));
+    let placement = engine.keyspace.placement(subject.db);
+    keys.retain(|key| slots.contains(placement.slot(key)) && !asked.counted_keys.contains(&key[..]));
     for key in &keys {
         found.extend(reader.add(runner, key)?.then_some(key));
     }
     reader.instant.check_series()?;
     let (mut remainder, split) = layout.remainder(&now(), asked);
     remainder.counted_keys =
-        found.iter().filter(|key| split.contains(SlotId::of_key(key))).map(|key| key.to_vec()).collect();
+        found.iter().filter(|key| split.contains(placement.slot(key))).map(|key| key.to_vec()).collect();
     // The encoding is smaller than the results.
     runner.require_memory(runner.memory.used_bytes() as usize)?;
     Ok((reader.part.encode(), Box::new(remainder)))
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
             let of_source = self.instant.series(&mut runner.access, (self.db, source), read)?;
             latest = of_source.flatten();
             reading = self.read(runner, key, Latest::Read(latest))?;
-            if of_source.is_none() && moves_key_by_key(runner.engine, key) {
+            if of_source.is_none() && moves_key_by_key(runner.engine, self.db, key) {
                 return Err(SPLIT_RULE.into());
             }
         }
@@ -196,7 +196,8 @@ impl<'a> Reader<'a> {
             Latest::Unread => (selection.needs_latest(), None),
             Latest::Read(latest) => (false, latest),
         };
-        let is_linked = |source: &&[u8]| engine.may_link(key, source);
+        let placement = engine.keyspace.placement(self.db);
+        let is_linked = |source: &&[u8]| engine.may_link(placement, key, source);
         let reading = self.instant.series(&mut runner.access, (self.db, key), |series| {
             if !selection.filter.matches(&series.settings().labels) {
                 (Ok(Reading::Skipped), Use::Ignored)

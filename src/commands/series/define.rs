@@ -70,7 +70,8 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: WriteW
     let rules = policy.expect("the directive was checked").rules;
     let destinations: Vec<Vec<u8>> = rules.iter().map(|rule| rule.destination_key(key)).collect();
     for destination in &destinations {
-        if cx.engine().may_link(key, destination) {
+        if cx.may_link(key, destination) {
+            cx.check_new_link(key, destination)?;
             cx.lock_linked_key(destination)?;
         } else if !cx.session.is_from_primary_or_file() {
             return Err(NEEDS_HASH_TAG);
@@ -80,7 +81,7 @@ pub(super) fn create_for_sample(cx: &mut Cx<'_>, args: &[&[u8]], options: WriteW
     let encoding = cx.write_defaults(|config| config.ts_encoding.name());
     let encoding = Encoding::from_name(encoding.as_bytes()).expect("both have the same names");
     for (rule, destination) in rules.iter().zip(&destinations) {
-        if cx.engine().may_link(key, destination) && !cx.keyspace.exists(destination) {
+        if cx.may_link(key, destination) && !cx.keyspace.exists(destination) {
             let (retention_ms, labels) = (rule.retention_ms, rule.destination_labels(&settings.labels));
             let ignore = Ignore::default();
             create_with(cx, destination, Settings { retention_ms, encoding, ignore, labels, ..defaults.clone() })?;

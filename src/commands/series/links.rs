@@ -13,7 +13,6 @@ use super::copies::note_other_series_result;
 use super::operation::Operation;
 use super::options::parse_rule;
 use super::{find, peek};
-use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
 use crate::commands::redis_copies::{note_key_like_option, note_other_result};
 use crate::config::special_values::KeyspaceEvents;
@@ -23,6 +22,7 @@ use crate::execution::linked_slots::LINKED_WRITE_MARKER;
 use crate::execution::spec::WRITE;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
+use crate::store::DbIndex;
 use crate::store::series::series_mut;
 use crate::store::{Entry, ValueType};
 
@@ -51,7 +51,7 @@ impl Links {
     /// Locks the linked keys, and returns the valid links.
     pub fn lock(mut self, cx: &mut Cx<'_>, key: &[u8]) -> Result<Links, ReplyError> {
         for other in self.source.iter().chain(&self.destinations) {
-            if cx.engine().may_link(key, other) {
+            if cx.may_link(key, other) {
                 cx.lock_linked_key(other)?;
                 if cx.command.has(WRITE) {
                     check_not_moving(cx, other)?;
@@ -117,7 +117,7 @@ impl Links {
 /// Fails if a linked key may be on the other node of a move.
 fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let is_checked = cx.engine().cluster.is_enabled() && !cx.session.is_from_primary_or_file();
-    if is_checked && !cx.keyspace.exists(key) && moves_key_by_key(cx.engine(), key) {
+    if is_checked && !cx.keyspace.exists(key) && moves_key_by_key(cx.engine(), cx.keyspace.db, key) {
         // After TRYAGAIN, a client would repeat the earlier writes of its transaction or script.
         return Err(if cx.in_exec { SPLIT_RULE_IN_TRANSACTION } else { SPLIT_RULE });
     }
@@ -125,13 +125,13 @@ fn check_not_moving(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
 }
 
 /// Returns true if this shard exports or imports the slot of `key` with MIGRATE.
-pub fn moves_key_by_key(engine: &Engine, key: &[u8]) -> bool {
-    engine.layout().is_some_and(|layout| layout.moves_key_by_key(SlotId::of_key(key)))
+pub fn moves_key_by_key(engine: &Engine, db: DbIndex, key: &[u8]) -> bool {
+    engine.layout().is_some_and(|layout| layout.moves_key_by_key(engine.keyspace.placement(db).slot(key)))
 }
 
 /// Returns true if `source` has a rule for `key`. The caller has locked its slot.
 fn is_source(cx: &mut Cx<'_>, source: &[u8], key: &[u8]) -> Result<bool, ReplyError> {
-    Ok(cx.engine().may_link(key, source) && peek(cx, source)?.is_some_and(|series| series.rule(key).is_some()))
+    Ok(cx.may_link(key, source) && peek(cx, source)?.is_some_and(|series| series.rule(key).is_some()))
 }
 
 /// Returns the series `destination`, if it names `key` as its source. The caller has locked its slot.
@@ -140,7 +140,7 @@ fn linked_destination<'a>(
     key: &[u8],
     destination: &[u8],
 ) -> Result<Option<&'a Series>, ReplyError> {
-    if !cx.engine().may_link(key, destination) {
+    if !cx.may_link(key, destination) {
         return Ok(None);
     }
     Ok(peek(cx, destination)?.filter(|series| series.source() == Some(key)))
@@ -165,7 +165,7 @@ pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults
             if has_event {
                 cx.keyspace.notify(KeyspaceEvents::MODULE, "ts.add:dest", destination);
             }
-        } else if cx.engine().may_link(source, destination) && !cx.keyspace.exists(destination) {
+        } else if cx.may_link(source, destination) && !cx.keyspace.exists(destination) {
             // With `import-mode`, an expired key stays until it is written. A replica would apply the change to it.
             cx.keyspace.remove(destination);
         }
@@ -176,7 +176,11 @@ pub(super) fn apply_results(cx: &mut Cx<'_>, source: &[u8], results: RuleResults
 /// Prevents a rewind after a write to a slot that the command does not name. A replica also keeps a flag, because a
 /// primary with Redis sends no marker.
 pub(super) fn note_linked_write(cx: &mut Cx<'_>, named: &[u8], changed: &[u8]) {
-    if SlotId::of_key(named) != SlotId::of_key(changed) {
+    let placement = cx.keyspace.placement();
+    if placement.slot(named) != placement.slot(changed) {
+        if cx.session.is_standalone() {
+            cx.engine().note_undeclared_keys(cx.keyspace.db);
+        }
         add_replica_command(cx, &[LINKED_WRITE_MARKER.as_bytes(), changed]);
         if cx.session.must_obey() {
             cx.engine().replication.has_linked_writes.store(true, Ordering::Relaxed);
@@ -187,7 +191,7 @@ pub(super) fn note_linked_write(cx: &mut Cx<'_>, named: &[u8], changed: &[u8]) {
 /// Returns the open bucket of the rule that writes to a key.
 pub(super) fn latest(cx: &mut Cx<'_>, key: &[u8]) -> Result<Option<Sample>, ReplyError> {
     let source = peek(cx, key)?.and_then(Series::source).map(<[u8]>::to_vec);
-    let Some(source) = source.filter(|source| cx.engine().may_link(key, source)) else { return Ok(None) };
+    let Some(source) = source.filter(|source| cx.may_link(key, source)) else { return Ok(None) };
     cx.lock_linked_key(&source)?;
     check_not_moving(cx, &source)?;
     Ok(peek(cx, &source)?.and_then(|source| source.rule(key)?.latest()))
@@ -226,6 +230,7 @@ pub fn create_rule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if source == destination {
         return Err(ReplyError::new("ERR TSDB: the source key and destination key should be different"));
     }
+    cx.check_new_link(source, destination)?;
     find(cx, source)?;
     let mut of_source = Links::lock_valid(cx, source)?;
     // Redis drops a link earlier than Cairn, for example at a read. So a command from a primary or

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::memory::{MemoryStats, read_used_bytes};
 use super::{info_extras, latency};
+use crate::base::number::format_bytes;
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
 use crate::base::slot_set::SlotSet;
@@ -18,7 +19,6 @@ use crate::base::{clock, memory};
 use crate::commands::replication::visible_replicas;
 use crate::config::choices::{Choice, Supervised};
 use crate::config::modules::{BUILT_IN, Module};
-use crate::engine::clients::flag;
 use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::execution::admission::Admission;
@@ -160,16 +160,6 @@ fn item(text: &str) -> Cow<'_, str> {
     escape(text.as_bytes(), &[',', '='])
 }
 
-/// Formats a size in a readable unit: B, K, M, G, T or P.
-fn format_bytes(bytes: u64) -> String {
-    const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];
-    if bytes < 1024 {
-        return format!("{bytes}B");
-    }
-    let power = (bytes.ilog2() / 10).min(UNITS.len() as u32);
-    format!("{:.2}{}", bytes as f64 / (1u64 << (10 * power)) as f64, UNITS[power as usize - 1])
-}
-
 // ---- sections, in their order -------------------------------------------------------------------------------------
 
 fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
@@ -230,7 +220,7 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     let (mut input_bytes_max, mut output_bytes_max, census) = (0, 0, engine.clients.census(clock::steady_ms()));
     let mut standalone_count = 0;
     engine.clients.for_each(|client| {
-        standalone_count += usize::from(client.has_flag(flag::STANDALONE) && !client.kind().is_link());
+        standalone_count += usize::from(client.is_standalone_client() && !client.kind().is_link());
         input_bytes_max = input_bytes_max.max(client.query_buffer_bytes.load(Ordering::Relaxed));
         output_bytes_max = output_bytes_max.max(client.output_bytes.load(Ordering::Relaxed));
     });

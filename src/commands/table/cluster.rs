@@ -9,6 +9,8 @@ use category::{CONNECTION, DANGEROUS, KEYSPACE};
 
 /// The flags of a subcommand that only other nodes send.
 const LINK: Flags = ADMIN | NOSCRIPT | NO_MULTI | LOADING | SKIP_SLOWLOG;
+/// CLUSTER PART comes between the requests of a client. It needs none of its rights, and changes nothing for the next one.
+const PART: Flags = LINK | NO_AUTH | SKIP_MONITOR | ALLOW_BUSY | ASKS | KEEPS_CACHING;
 
 const fn connection_row(name: &'static str, flags: Flags, handler: Handler) -> CommandSpec {
     CommandSpec::new(CommandGroup::Cluster, name, 1, flags, CONNECTION, handler)
@@ -21,6 +23,12 @@ const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> 
 /// Row of a subcommand that changes the node or its view of the cluster.
 const fn admin_row(name: &'static str, arity: i16, handler: Handler) -> CommandSpec {
     row(name, arity, ADMIN | NO_ASYNC_LOADING, handler)
+}
+
+/// Row of a subcommand that changes the rules, and moves their keys.
+const fn rule_row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> CommandSpec {
+    let flags = flags | WRITE | ADMIN | NOSCRIPT | NO_ASYNC_LOADING | ALL_SLOTS;
+    CommandSpec::new(CommandGroup::Cluster, name, arity, flags, KEYSPACE, handler).databases(Databases::All)
 }
 
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
@@ -50,6 +58,9 @@ pub static ROWS: &[CommandSpec] = &[
     CommandSpec::container(CommandGroup::Cluster, "cluster")
         .doc("3.0.0", "Commands about a cluster and its nodes.", "Depends on the subcommand")
         .subcommands(&[
+            rule_row("addrule", 5, ALLOWED_IN_MOVE, cluster::addrule)
+                .doc("8.8.0", "Keeps the keys with a prefix in one slot.", "O(N), N: keys in the database")
+                .args(&[integer("db"), string("prefix"), integer("slot")]),
             admin_row("addslots", -3, cluster::addslots)
                 .doc("3.0.0", "Gives slots to this node.", "O(N), N: slots")
                 .args(SLOTS),
@@ -72,6 +83,9 @@ pub static ROWS: &[CommandSpec] = &[
                 .databases(Databases::Selected)
                 .doc("3.0.0", "Counts the keys in a slot.", "O(1)")
                 .args(&[integer("slot")]),
+            rule_row("delrule", 4, 0, cluster::delrule)
+                .doc("8.8.0", "Removes a rule that keeps keys in one slot.", "O(N), N: keys in the database")
+                .args(&[integer("db"), string("prefix")]),
             admin_row("delslots", -3, cluster::delslots)
                 .doc("3.0.0", "Removes slots from their owners.", "O(N), N: slots")
                 .args(SLOTS),
@@ -156,6 +170,7 @@ pub static ROWS: &[CommandSpec] = &[
             row("nodes", 2, LOADING | SHOWS_OWNERS, cluster::nodes)
                 .doc("3.0.0", "Lists the nodes as this one sees them.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
+            row("part", -3, PART, cluster::part).doc("8.8.0", "Used between a router and a shard.", "O(1)"),
             row("replicas", 3, ADMIN | LOADING | SHOWS_OWNERS, cluster::replicas)
                 .doc("5.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .tips(NONDETERMINISTIC)
@@ -170,6 +185,11 @@ pub static ROWS: &[CommandSpec] = &[
             row("reset", -2, ADMIN | NOSCRIPT | ALL_SLOTS, cluster::reset)
                 .doc("3.0.0", "Removes this node from the cluster. A replica also deletes its keys.", "O(N), N: nodes")
                 .args(&[one_of("reset-type", &[word("hard", "HARD"), word("soft", "SOFT")]).optional()]),
+            row("rules", 2, 0, cluster::rules).doc(
+                "8.8.0",
+                "Lists the rules that keep keys in one slot.",
+                "O(N), N: rules",
+            ),
             admin_row("saveconfig", 2, cluster::saveconfig).doc(
                 "3.0.0",
                 "Writes the state of the cluster to the disk.",

@@ -88,6 +88,7 @@ pub static ROWS: &[CommandSpec] = &[
             .doc("6.2.0", "Describes this connection.", "O(1)")
             .tips(&["nondeterministic_output"]),
         row("kill", -3, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::kill)
+            .spread(Spread::Nodes(Merge::Sum))
             .doc("2.4.0", "Closes the connections that match.", "O(N), N: connections")
             .history(&[
                 ("2.8.12", "Filters, in addition to the plain address."),
@@ -104,6 +105,7 @@ pub static ROWS: &[CommandSpec] = &[
                 ],
             )]),
         row("list", -2, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::list)
+            .spread(Spread::Nodes(Merge::Lines))
             .doc("2.4.0", "Describes the open connections.", "O(N), N: connections")
             .history(&[
                 ("2.8.12", "Field `id`."),
@@ -122,6 +124,7 @@ pub static ROWS: &[CommandSpec] = &[
             .doc("7.2.0", "Sets whether the connection updates the access times of keys.", "O(1)")
             .args(&[one_of("enabled", &[word("on", "ON"), word("off", "OFF")])]),
         row("pause", -3, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::pause)
+            .spread(Spread::Shards(Merge::First))
             .doc("3.0.0", "Delays the commands of all clients for some time.", "O(1)")
             .history(&[("6.2.0", "A mode can be given: `WRITE` pauses only writes.")])
             .args(&[
@@ -140,6 +143,7 @@ pub static ROWS: &[CommandSpec] = &[
             .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
             .args(&[string("connection-name")]),
         row("tracking", -3, NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, CONNECTION, tracking::tracking)
+            .spread(Spread::Listens)
             .doc("6.0.0", "Turns invalidation messages for keys on or off.", "O(1), some options cost more")
             .args(&[
                 one_of("status", &[word("on", "ON"), word("off", "OFF")]),
@@ -156,18 +160,18 @@ pub static ROWS: &[CommandSpec] = &[
             "O(1)",
         ),
         row("unblock", -3, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::unblock)
+            .spread(Spread::Nodes(Merge::Sum))
             .doc("5.0.0", "Unblocks a client that waits in a blocking command.", "O(log N), N: connections")
             .args(&[
                 integer("client-id"),
                 one_of("unblock-type", &[word("timeout", "TIMEOUT"), word("error", "ERROR")]).optional(),
             ]),
-        row("unpause", 2, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::unpause).doc(
-            "6.2.0",
-            "Ends the pause of clients.",
-            "O(N), N: paused clients",
-        ),
+        row("unpause", 2, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::unpause)
+            .spread(Spread::Shards(Merge::First))
+            .doc("6.2.0", "Ends the pause of clients.", "O(N), N: paused clients"),
     ]),
     row("echo", 2, LOADING | STALE | FAST, CONNECTION, connection::echo)
+        .spread(Spread::Anywhere)
         .doc("1.0.0", "Returns the argument.", "O(1)")
         .args(&[string("message")]),
     row("hello", -1, NOSCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, CONNECTION, connection::hello)
@@ -183,6 +187,7 @@ pub static ROWS: &[CommandSpec] = &[
         )
         .optional()]),
     row("ping", -1, FAST | ALLOWED_IN_PUBSUB | ALLOWED_IN_MOVE | CHECKS_LINK, CONNECTION, connection::ping)
+        .spread(Spread::Anywhere)
         .doc("1.0.0", "Replies, so that a client can test the connection.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .args(&[string("message").optional()]),

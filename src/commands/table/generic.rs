@@ -63,6 +63,7 @@ pub static ROWS: &[CommandSpec] = &[
             word("replace", "REPLACE").optional(),
         ]),
     row("del", -2, WRITE | REMOVES | PER_KEY, KEYSPACE, generic::del)
+        .spread(Spread::Split(Merge::Sum))
         .doc("1.0.0", "Deletes keys.", "O(N), N: keys; for one that holds a collection O(M), M: its elements")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RM | DELETE)])
@@ -77,6 +78,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
     row("exists", -2, READONLY | FAST, KEYSPACE, generic::exists)
+        .spread(Spread::Split(Merge::Sum))
         .doc("1.0.0", "Counts how many of the keys exist.", "O(N), N: keys")
         .history(&[("3.0.3", "Takes several keys.")])
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -109,6 +111,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
     row("keys", 2, READONLY | SCANS_SLOTS | KEEPS_KEYS, KEYSPACE | DANGEROUS, keys::keys)
+        .spread(Spread::Keyspace(Merge::Join))
         .needs_all_slots_if(keys::needs_all_slots)
         .doc("1.0.0", "Lists the keys whose names match a pattern.", "O(N), N: keys in the database")
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
@@ -211,6 +214,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
     row("randomkey", 1, READONLY | TOUCHES_ARBITRARY_KEYS | SCANS_SLOTS, KEYSPACE, scan::randomkey)
+        .spread(Spread::Keyspace(Merge::Any))
         .doc("1.0.0", "Picks a key at random.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
     row("rename", 3, WRITE | FOLLOWS_LINKS, KEYSPACE, generic::rename)
@@ -228,6 +232,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, OW | UPDATE)])
         .args(RESTORE_ARGS),
     row("scan", -2, READONLY | TOUCHES_ARBITRARY_KEYS | SCANS_SLOTS, KEYSPACE, scan::scan)
+        .spread(Spread::Cursor)
         .doc(
             "2.8.0",
             "Walks through the keys of the database, some at each call.",
@@ -277,6 +282,7 @@ pub static ROWS: &[CommandSpec] = &[
         .needs_all_slots_if(sort::reads_other_keys)
         .args(&[key("key", 0), SORT_BY, SORT_LIMIT, SORT_GET, SORT_ORDER, word("sorting", "ALPHA").optional()]),
     row("touch", -2, READONLY | FAST, KEYSPACE, generic::touch)
+        .spread(Spread::Split(Merge::Sum))
         .doc("3.2.1", "Marks keys as just used and counts those that exist.", "O(N), N: keys")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RO)])
@@ -292,6 +298,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
     row("unlink", -2, WRITE | REMOVES | FAST | PER_KEY, KEYSPACE, generic::unlink)
+        .spread(Spread::Split(Merge::Sum))
         .doc(
             "4.0.0",
             "Deletes keys and frees large values in the background.",
@@ -301,10 +308,12 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[keys_from(1, 1, RM | DELETE)])
         .args(&[key("key", 0).multiple()]),
     row("wait", 3, BLOCKING, CONNECTION, persistence::wait_for_replicas)
+        .spread(Spread::WrittenShards)
         .doc("3.0.0", "Waits until what the client wrote has reached so many replicas.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .args(&[integer("numreplicas"), integer("timeout")]),
     row("waitaof", 4, BLOCKING, CONNECTION, persistence::waitaof)
+        .spread(Spread::WrittenShards)
         .doc("7.2.0", "Waits until what the client wrote is durable here and on so many replicas.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .args(&[integer("numlocal"), integer("numreplicas"), integer("timeout")]),

@@ -81,9 +81,11 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.6.0", "Applies a merge patch to values.", WITH_VALUES)
         .args(&[KEY, PATH, VALUE, INPUT_FORMAT]),
     row("json.mget", -3, READONLY, &[keys_before_last(1, RO | ACCESS)], json::mget)
+        .spread(Spread::Split(Merge::ByKey))
         .doc("1.0.0", "Returns the values of one path in several documents.", WITH_VALUES)
         .args(&[KEY.multiple(), PATH]),
     row("json.mset", -4, WRITE | DENYOOM, &[keys_from(1, 3, RW | UPDATE)], json::mset)
+        .spread(Spread::Split(Merge::First))
         .doc("2.6.0", "Sets values in several documents at once.", WITH_VALUES)
         .args(&[block("triple", &[KEY, PATH, VALUE]).multiple()]),
     row("json.numincrby", 4, WRITE, READS_AND_UPDATES, json::numincrby)

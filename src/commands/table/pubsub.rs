@@ -29,18 +29,21 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.8.0", "Commands about channels and their subscribers.", "Depends on the subcommand")
         .subcommands(&[
             row("channels", -2, PUBSUB | LOADING | STALE, pubsub::channels)
+                .spread(Spread::Nodes(Merge::Union))
                 .doc("2.8.0", "Lists the channels that have subscribers.", "O(N), N: channels with subscribers")
                 .args(&[pattern("pattern").optional()]),
             row("help", 2, LOADING | STALE, pubsub::help).doc("6.2.0", "Lists the subcommands.", "O(1)"),
-            row("numpat", 2, PUBSUB | LOADING | STALE, pubsub::numpat).doc(
+            row("numpat", 2, PUBSUB | LOADING | STALE, pubsub::numpat).spread(Spread::Nodes(Merge::Patterns)).doc(
                 "2.8.0",
                 "Counts the patterns that have subscribers.",
                 "O(1)",
             ),
             row("numsub", -2, PUBSUB | LOADING | STALE, pubsub::numsub)
+                .spread(Spread::Nodes(Merge::Sum))
                 .doc("2.8.0", "Counts the subscribers of channels.", "O(N), N: channels given")
                 .args(&[string("channel").optional().multiple()]),
             row("shardchannels", -2, PUBSUB | LOADING | STALE, pubsub::shardchannels)
+                .spread(Spread::Nodes(Merge::Union))
                 .doc(
                     "7.0.0",
                     "Lists the shard channels that have subscribers.",
@@ -48,6 +51,7 @@ pub static ROWS: &[CommandSpec] = &[
                 )
                 .args(&[pattern("pattern").optional()]),
             row("shardnumsub", -2, PUBSUB | LOADING | STALE, pubsub::shardnumsub)
+                .spread(Spread::Nodes(Merge::Sum))
                 .doc("7.0.0", "Counts the subscribers of shard channels.", "O(N), N: shard channels given")
                 .args(&[string("shardchannel").optional().multiple()]),
         ]),

@@ -67,23 +67,27 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("7.0.0", "Commands about functions.", "Depends on the subcommand")
         .subcommands(&[
             row("delete", 3, WRITE | NOSCRIPT, function::delete)
+                .spread(Spread::Shards(Merge::First))
                 .doc("7.0.0", "Deletes a library and its functions.", "O(1)")
                 .tips(ALL_SHARDS)
                 .args(&[string("library-name")]),
-            row("dump", 2, NOSCRIPT, function::dump).doc(
+            row("dump", 2, NOSCRIPT, function::dump).spread(Spread::AnyShard).doc(
                 "7.0.0",
                 "Dumps all libraries into one payload.",
                 "O(N), N: functions",
             ),
             row("flush", -2, WRITE | NOSCRIPT, function::flush)
+                .spread(Spread::Shards(Merge::First))
                 .doc("7.0.0", "Deletes all libraries.", "O(N), N: functions")
                 .tips(ALL_SHARDS)
                 .args(FLUSH_MODES),
             row("help", 2, LOADING | STALE, function::help).doc("7.0.0", "Lists the subcommands.", "O(1)"),
             row("kill", 2, NOSCRIPT | ALLOW_BUSY | ALL_SLOTS, kill::kill_function)
+                .spread(Spread::Nodes(Merge::Any))
                 .doc("7.0.0", "Stops a function that has exceeded its time limit.", "O(1)")
                 .tips(ONE_SUCCEEDS),
             row("list", -2, NOSCRIPT, function::list)
+                .spread(Spread::AnyShard)
                 .doc("7.0.0", "Describes the libraries.", "O(N), N: functions")
                 .tips(&["nondeterministic_output_order"])
                 .args(&[
@@ -91,10 +95,12 @@ pub static ROWS: &[CommandSpec] = &[
                     word("withcode", "WITHCODE").optional(),
                 ]),
             row("load", -3, WRITE | DENYOOM | NOSCRIPT, function::load)
+                .spread(Spread::Shards(Merge::First))
                 .doc("7.0.0", "Loads a library of functions.", "O(1), plus the run time of its code")
                 .tips(ALL_SHARDS)
                 .args(&[word("replace", "REPLACE").optional(), string("function-code")]),
             row("restore", -3, WRITE | DENYOOM | NOSCRIPT, function::restore)
+                .spread(Spread::Shards(Merge::First))
                 .doc("7.0.0", "Loads the libraries of a payload.", "O(N), N: functions of the payload")
                 .tips(ALL_SHARDS)
                 .args(&[
@@ -103,6 +109,7 @@ pub static ROWS: &[CommandSpec] = &[
                         .optional(),
                 ]),
             row("stats", 2, NOSCRIPT | ALLOW_BUSY, function::stats)
+                .spread(Spread::AnyShard)
                 .doc("7.0.0", "Describes the running function and the engines.", "O(1)")
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
         ]),
@@ -123,6 +130,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .args(SCRIPT_FLUSH_MODES),
             row("help", 2, LOADING | STALE, script_command::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
             row("kill", 2, NOSCRIPT | ALLOW_BUSY | ALL_SLOTS, kill::kill_script)
+                .spread(Spread::Nodes(Merge::Any))
                 .doc("2.6.0", "Stops a script that has exceeded its time limit.", "O(1)")
                 .tips(ONE_SUCCEEDS),
             row("load", 3, NOSCRIPT | STALE, script_command::load)

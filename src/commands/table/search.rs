@@ -163,6 +163,7 @@ pub static ROWS: &[CommandSpec] = &[
         ]),
     adding("ft.add"),
     row("ft.aggregate", -3, READONLY | SCANS_SLOTS, search::aggregate)
+        .spread(Spread::FirstShard)
         .waits_for_index_if(search::aggregate_waits)
         .doc("1.1.0", "Groups, transforms and sorts the documents that match a query.", "O(N), N: matches")
         .args(&[
@@ -225,12 +226,15 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.1.0", "Commands for the cursors of FT.AGGREGATE.", "O(1)")
         .subcommands(&[
             row("del", 4, READONLY, search::cursor_del)
+                .spread(Spread::FirstShard)
                 .doc("1.1.0", "Removes a cursor.", "O(1)")
                 .args(&[INDEX, CURSOR]),
             row("gc", -3, READONLY, search::cursor_gc)
+                .spread(Spread::FirstShard)
                 .doc("1.1.0", "Removes the idle cursors.", "O(N), N: cursors")
                 .args(&[INDEX]),
             row("read", -4, READONLY | SCANS_SLOTS, search::cursor_read)
+                .spread(Spread::FirstShard)
                 .doc("1.1.0", "Returns the next rows of a cursor.", "O(N), N: rows")
                 .args(&[INDEX, CURSOR, integer("count").token("COUNT").optional()]),
         ]),
@@ -265,6 +269,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the fields of a document.", "O(N), N: fields")
         .deprecated("2.0.0", "`HGETALL`"),
     row("ft.hybrid", -4, READONLY | SCANS_SLOTS, search::hybrid)
+        .spread(Spread::FirstShard)
         .waits_for_index_if(search::hybrid_waits)
         .doc("8.4.0", "Combines the best hits of a text query with the nearest vectors.", "O(N), N: matches")
         .args(&[
@@ -283,6 +288,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the fields of several documents.", "O(N), N: fields")
         .deprecated("2.0.0", "`HGETALL`"),
     row("ft.profile", -5, READONLY | SCANS_SLOTS, search::profile)
+        .spread(Spread::FirstShard)
         .waits_for_index_if(search::index_waits)
         .doc("2.2.0", "Runs a query, and also returns its time and its plan.", "O(N), N: matches")
         .args(&[

@@ -158,6 +158,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the settings, the rules and the counts of a time series.", "O(N), N: chunks")
         .args(&[KEY, word("debug", "DEBUG").optional()]),
     row("ts.madd", -4, GROWS | FOLLOWS_LINKS, TIMESERIES, write::madd)
+        .spread(Spread::Split(Merge::ByKey))
         .keys(&[keys_from(1, 3, RW | INSERT)])
         .doc("1.0.0", "Adds samples to time series that exist.", "O(N), N: samples")
         .args(&[block("samples", &[KEY, TIMESTAMP, VALUE]).multiple()]),

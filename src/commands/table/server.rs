@@ -30,12 +30,11 @@ const PRIMARY_ARGS: &[ArgSpec] = &[one_of(
 )];
 
 pub static ROWS: &[CommandSpec] = &[
-    row("bgrewriteaof", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0, persistence::bgrewriteaof).doc(
-        "1.0.0",
-        "Runs a checkpoint and compacts the log in the background.",
-        "O(1)",
-    ),
+    row("bgrewriteaof", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0, persistence::bgrewriteaof)
+        .spread(Spread::Shards(Merge::First))
+        .doc("1.0.0", "Runs a checkpoint and compacts the log in the background.", "O(1)"),
     row("bgsave", -1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0, persistence::bgsave)
+        .spread(Spread::Shards(Merge::First))
         .doc("1.0.0", "Writes a snapshot file in the background.", "O(1)")
         .history(&[("3.2.2", "Option `SCHEDULE`.")])
         .args(&[one_of(
@@ -82,6 +81,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("8.1.0", "Commands about the logs of slow and large commands.", "Depends on the subcommand")
         .subcommands(&[
             row("get", 4, ADMIN | LOADING | STALE, 0, slow_log::get_of_kind)
+                .spread(Spread::Nodes(Merge::Newest))
                 .doc("8.1.0", "Lists entries of a log, newest first.", "O(N), N: entries listed")
                 .tips(&["request_policy:all_nodes", "nondeterministic_output"])
                 .args(&[integer("count"), LOG_TYPE]),
@@ -91,10 +91,12 @@ pub static ROWS: &[CommandSpec] = &[
                 "O(1)",
             ),
             row("len", 3, ADMIN | LOADING | STALE, 0, slow_log::len)
+                .spread(Spread::Nodes(Merge::Sum))
                 .doc("8.1.0", "Counts the entries of a log.", "O(1)")
                 .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
                 .args(&[LOG_TYPE]),
             row("reset", 3, ADMIN | LOADING | STALE, 0, slow_log::reset)
+                .spread(Spread::Nodes(Merge::First))
                 .doc("8.1.0", "Empties a log.", "O(N), N: entries")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
                 .args(&[LOG_TYPE]),
@@ -108,6 +110,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .args(&[string("parameter").multiple()]),
             row("help", 2, LOADING | STALE, 0, config::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
             row("resetstat", 2, ADMIN | NOSCRIPT | LOADING | STALE | ALL_SLOTS, 0, config::resetstat)
+                .spread(Spread::Nodes(Merge::First))
                 .doc("2.0.0", "Resets the statistics of the server.", "O(1)")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
             row("rewrite", 2, ADMIN | NOSCRIPT | LOADING | STALE, 0, config::rewrite)
@@ -124,6 +127,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .args(&[block("data", &[string("parameter"), string("value")]).multiple()]),
         ]),
     row("dbsize", 1, READONLY | FAST | SCANS_SLOTS, KEYSPACE, scan::dbsize)
+        .spread(Spread::Keyspace(Merge::Sum))
         .doc("1.0.0", "Counts the keys of the database.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"]),
     row("debug", -2, ADMIN | NOSCRIPT | LOADING | STALE | PROTECTED | SCANS_SLOTS, 0, debug::debug)
@@ -139,6 +143,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("milliseconds").token("TIMEOUT").optional(),
         ]),
     row("flushall", -1, WRITE | REMOVES | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushall)
+        .spread(Spread::Keyspace(Merge::First))
         .databases(Databases::All)
         .doc("1.0.0", "Deletes every key of every database.", "O(N), N: keys in all databases")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])
@@ -146,6 +151,7 @@ pub static ROWS: &[CommandSpec] = &[
         .args(&[one_of("flush-type", &[word("async", "ASYNC").since("4.0.0"), word("sync", "SYNC").since("6.2.0")])
             .optional()]),
     row("flushdb", -1, WRITE | REMOVES | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::flushdb)
+        .spread(Spread::Keyspace(Merge::First))
         .databases(Databases::Selected)
         .doc("1.0.0", "Deletes every key of the database.", "O(N), N: keys in the database")
         .history(&[("4.0.0", "Option `ASYNC`."), ("6.2.0", "Option `SYNC`.")])
@@ -178,11 +184,13 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(&["request_policy:special"]),
         ]),
     row("info", -1, LOADING | STALE | SCANS_SLOTS, DANGEROUS, info::info)
+        .spread(Spread::Info)
         .doc("1.0.0", "Reports the server's state and statistics.", "O(1)")
         .history(&[("7.0.0", "Accepts several sections.")])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .args(&[string("section").optional().multiple()]),
     row("lastsave", 1, LOADING | STALE | FAST, category::ADMIN | DANGEROUS, persistence::lastsave)
+        .spread(Spread::Shards(Merge::Min))
         .doc("1.0.0", "Returns the Unix time of the last save.", "O(1)")
         .tips(&["nondeterministic_output"]),
     container("latency").doc("2.8.13", "Commands about slow events.", "Depends on the subcommand").subcommands(&[
@@ -259,11 +267,9 @@ pub static ROWS: &[CommandSpec] = &[
             .doc("4.0.0", "Unloads a module.", "O(1)")
             .args(&[string("name")]),
     ]),
-    row("monitor", 1, ADMIN | NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, 0, server::monitor).doc(
-        "1.0.0",
-        "Streams every command that the server runs.",
-        "",
-    ),
+    row("monitor", 1, ADMIN | NOSCRIPT | LOADING | STALE | CAUSES_OUTPUT, 0, server::monitor)
+        .spread(Spread::Listens)
+        .doc("1.0.0", "Streams every command that the server runs.", ""),
     row("psync", -3, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0, replication::psync)
         .doc("2.8.0", "Continues the replication stream, or starts a full sync.", "")
         .needs_all_slots_if(replication::is_failover_request)
@@ -280,16 +286,12 @@ pub static ROWS: &[CommandSpec] = &[
         .system()
         .keys(&[key_at(1, OW | UPDATE)])
         .args(RESTORE_ARGS),
-    row("role", 1, NOSCRIPT | LOADING | STALE | FAST, category::ADMIN | DANGEROUS, replication::role).doc(
-        "2.8.12",
-        "Returns the role of the server, and its replicas or its primary.",
-        "O(1)",
-    ),
-    row("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0, persistence::save).doc(
-        "1.0.0",
-        "Writes a snapshot file and replies when it is complete.",
-        "O(N), N: keys in all databases",
-    ),
+    row("role", 1, NOSCRIPT | LOADING | STALE | FAST, category::ADMIN | DANGEROUS, replication::role)
+        .spread(Spread::AnyShard)
+        .doc("2.8.12", "Returns the role of the server, and its replicas or its primary.", "O(1)"),
+    row("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0, persistence::save)
+        .spread(Spread::Shards(Merge::First))
+        .doc("1.0.0", "Writes a snapshot file and replies when it is complete.", "O(N), N: keys in all databases"),
     row("shutdown", -1, ADMIN | NOSCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY, 0, server::shutdown)
         .refused_if(restriction::BUSY_SCRIPT, |args| !args.iter().any(|word| word.eq_ignore_ascii_case(b"nosave")))
         .doc(
@@ -314,15 +316,18 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.2.12", "Commands about the log of slow commands.", "Depends on the subcommand")
         .subcommands(&[
             row("get", -2, ADMIN | LOADING | STALE, 0, slow_log::get)
+                .spread(Spread::Nodes(Merge::Newest))
                 .doc("2.2.12", "Lists entries of the slow log, newest first.", "O(N), N: entries listed")
                 .history(&[("4.0.0", "Entries have the client's address and name.")])
                 .tips(&["request_policy:all_nodes", "nondeterministic_output"])
                 .args(&[integer("count").optional()]),
             row("help", 2, LOADING | STALE, 0, slow_log::help).doc("6.2.0", "Lists the subcommands.", "O(1)"),
             row("len", 2, ADMIN | LOADING | STALE, 0, slow_log::len)
+                .spread(Spread::Nodes(Merge::Sum))
                 .doc("2.2.12", "Counts the entries of the slow log.", "O(1)")
                 .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]),
             row("reset", 2, ADMIN | LOADING | STALE, 0, slow_log::reset)
+                .spread(Spread::Nodes(Merge::First))
                 .doc("2.2.12", "Empties the slow log.", "O(N), N: entries")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
         ]),

@@ -123,11 +123,13 @@ pub static ROWS: &[CommandSpec] = &[
             word("withmatchlen", "WITHMATCHLEN").optional(),
         ]),
     row("mget", -2, READONLY | FAST, STRING, string::mget)
+        .spread(Spread::Split(Merge::ByKey))
         .doc("1.0.0", "Reads several strings at once.", "O(N), N: keys")
         .tips(&["request_policy:multi_shard"])
         .keys(&[keys_from(1, 1, RO | ACCESS)])
         .args(&[key("key", 0).multiple()]),
     row("mset", -3, WRITE | DENYOOM | PER_KEY, STRING, string::mset)
+        .spread(Spread::Split(Merge::First))
         .doc("1.0.1", "Sets several strings at once.", "O(N), N: keys")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .keys(&[keys_from(1, 2, OW | UPDATE)])

@@ -34,6 +34,11 @@ impl CatalogEffects {
         }
         effects.change_indexes(&old.indexes, &new.indexes);
         effects.change_history(old.history, new.history);
+        match new.rules.stored_form() {
+            _ if old.rules == new.rules => {}
+            Some(rules) => effects.push(&[b"HSET", b"rules:", b"all:", rules]),
+            None => effects.push(&[b"DEL", b"rules:"]),
+        }
         effects
     }
 

@@ -1,12 +1,13 @@
-//! The *catalog*: the part of the data set that belongs to no key. It has the libraries of functions, and the
-//! definitions of indexes. RDB files and full syncs carry it as a list of *items*, one for each library, index and
-//! dictionary. In a cluster, a last item has the versions of the indexes.
+//! The *catalog*: the part of the data set that belongs to no key. It has the libraries of functions, the definitions
+//! of indexes, and the rules that keep keys together. RDB files and full syncs carry it as a list of *items*: one for all
+//! rules, and one for each library, index and dictionary. In a cluster, a last item has the versions of the indexes.
 //!
 //! A change makes a new catalog, which shares all unchanged parts with the old one. So a running function keeps its
 //! library, and a failed change has no effect. The log gets the difference, as [`effects`] of the slot
 //! [`SlotId::CATALOG`](crate::base::key_slot::SlotId::CATALOG). Whoever changes the catalog holds the lock of this slot.
 
 pub mod effects;
+mod rules;
 pub mod stored;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use cairn_search::{Definitions, SharedMap};
 use parking_lot::{Mutex, RwLock};
 
 use super::script::{Function, Library};
+use crate::store::placement::Rules;
 
 /// Function names are unique, ignoring case. A clone shares the contents.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +26,7 @@ pub struct Catalog {
     libraries: SharedMap<Arc<str>, Arc<Library>>,
     functions: SharedMap<Arc<str>, Arc<Function>>,
     pub indexes: Definitions,
+    pub rules: Arc<Rules>,
     pub history: HistoryNotes,
 }
 
@@ -40,17 +43,17 @@ pub struct HistoryNotes {
 
 impl Catalog {
     pub fn is_empty(&self) -> bool {
-        self.libraries.is_empty() && self.indexes.is_empty() && self.history == HistoryNotes::default()
+        self.items().next().is_none() && self.indexes.is_empty() && self.history == HistoryNotes::default()
     }
 
     pub fn libraries(&self) -> impl ExactSizeIterator<Item = &Library> {
         self.libraries.values().map(|library| &**library)
     }
 
-    /// Returns the stored forms: the code of each library, and then the items of the indexes.
+    /// Returns the stored forms: the rules, the code of each library, and then the items of the indexes.
     pub fn items(&self) -> impl Iterator<Item = &[u8]> {
         let codes = self.libraries().map(|library| &library.code.code[..]);
-        codes.chain(self.indexes.stored_forms())
+        self.rules.stored_form().into_iter().chain(codes).chain(self.indexes.stored_forms())
     }
 
     pub fn clear_libraries(&mut self) {
@@ -120,8 +123,7 @@ impl CatalogStore {
         functions.get(name).or_else(|| functions.get(&*lowercase(name))).cloned()
     }
 
-    /// The caller must give the difference to the log.
-    pub fn replace(&self, catalog: Arc<Catalog>) {
+    fn replace(&self, catalog: Arc<Catalog>) {
         // Readers must not wait while the old catalog is freed.
         let _old = std::mem::replace(&mut *self.current.write(), catalog);
     }
@@ -134,11 +136,5 @@ impl CatalogStore {
 
     pub(in crate::engine) fn commit(&self) {
         let _old = self.before_transaction.lock().take();
-    }
-
-    /// Drops the changes of the running transaction.
-    pub fn undo(&self) {
-        let mut before = self.before_transaction.lock();
-        self.replace(before.take().expect("a transaction is running"));
     }
 }

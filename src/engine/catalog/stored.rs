@@ -10,6 +10,7 @@ use super::HistoryNotes;
 use super::effects::{CatalogEffects, Fields};
 use crate::base::quoting::one_line;
 use crate::log::record::Record;
+use crate::store::placement::Rules;
 
 /// The hashes of a catalog by their keys. No hash is empty.
 #[derive(Debug, Default, PartialEq)]
@@ -56,6 +57,7 @@ pub struct StoredCatalog {
     /// The code of each library, in the order of their names.
     pub libraries: Vec<Vec<u8>>,
     pub indexes: Definitions,
+    pub rules: Rules,
     pub history: HistoryNotes,
 }
 
@@ -72,7 +74,11 @@ impl StoredCatalog {
 
     /// See [`Catalog::items`](super::Catalog::items).
     pub fn items(&self) -> impl Iterator<Item = &[u8]> {
-        self.libraries.iter().map(Vec::as_slice).chain(self.indexes.stored_forms())
+        self.rules
+            .stored_form()
+            .into_iter()
+            .chain(self.libraries.iter().map(Vec::as_slice))
+            .chain(self.indexes.stored_forms())
     }
 
     /// Adds one hash.
@@ -82,6 +88,7 @@ impl StoredCatalog {
             (b"library", _) if fields.len() == 1 => self.libraries.push(fields.get(&b"code:"[..])?.clone()),
             (b"index", name) => self.decode_item(ItemName::Index(name.to_vec()), fields)?,
             (b"dictionary", name) => self.decode_item(ItemName::Dictionary(name.to_vec()), fields)?,
+            (b"rules", b"") if fields.len() == 1 => self.rules = Rules::decode(fields.get(&b"all:"[..])?)?,
             (b"history", b"") if fields.len() == 3 => {
                 self.history = HistoryNotes {
                     reset_count: number(b"resets:")?,

@@ -73,8 +73,8 @@ pub struct BlockedCall {
     pub command: u16,
     /// Arguments for the next run of the command.
     pub arguments: Vec<Vec<u8>>,
-    /// The keys that can have data for the command.
-    pub keys: Vec<Vec<u8>>,
+    /// The keys that can have data for the command, each with its slot.
+    pub keys: Vec<(SlotId, Vec<u8>)>,
     /// The slots that the command needs, in ascending order. They include the slots of `keys`.
     pub slots: SmallVec<[SlotId; 4]>,
     /// Set if `slots` has more than one slot.
@@ -146,10 +146,10 @@ impl BlockedClient {
             is_reading: AtomicBool::new(false),
         });
         *blocked.call.client.blocked_on_keys.lock() = Some(blocked.clone());
-        for key in &blocked.call.keys {
+        for (id, key) in &blocked.call.keys {
             let queued =
                 QueuedClient { ticket, unblock_on_nokey: blocked.call.unblock_on_nokey, client: blocked.clone() };
-            with_slot(SlotId::of_key(key), &mut |slot| slot.add_blocked_client(blocked.call.db, key, queued.clone()));
+            with_slot(*id, &mut |slot| slot.add_blocked_client(blocked.call.db, key, queued.clone()));
         }
         blocked
     }
@@ -226,8 +226,8 @@ impl BlockedClient {
     pub fn reply(&self, reply: Vec<u8>, mut with_slot: impl FnMut(SlotId, &mut dyn FnMut(&mut SlotData))) {
         self.state.store(SERVED, Ordering::Release);
         *self.call.client.blocked_on_keys.lock() = None;
-        for key in &self.call.keys {
-            with_slot(SlotId::of_key(key), &mut |slot| slot.remove_blocked_client(self.call.db, key, self.ticket));
+        for (id, key) in &self.call.keys {
+            with_slot(*id, &mut |slot| slot.remove_blocked_client(self.call.db, key, self.ticket));
         }
         self.call.client.send_request(|requests| requests.reply = Some(reply));
     }
@@ -236,8 +236,9 @@ impl BlockedClient {
     /// queue later. The caller must hold none of these slots.
     fn leave_queues(&self, engine: &Engine) {
         *self.call.client.blocked_on_keys.lock() = None;
-        for key in &self.call.keys {
-            let leftover = KeyRegistration::Blocked { db: self.call.db, key: key.clone(), ticket: self.ticket };
+        for (id, key) in &self.call.keys {
+            let leftover =
+                KeyRegistration::Blocked { slot: *id, db: self.call.db, key: key.clone(), ticket: self.ticket };
             engine.registration_cleanup.remove_or_defer(&engine.keyspace, leftover);
         }
     }
@@ -285,7 +286,7 @@ impl BlockedClient {
         self.end_wait_and_wake(ROLE_CHANGED)
     }
 
-    /// Ends the wait because this node no longer serves the slot. Returns false if the wait was already over.
+    /// Ends the wait because a key now has another node or slot. Returns false if the wait was already over.
     pub fn cancel_for_redirect(&self) -> bool {
         self.end_wait_and_wake(REDIRECTED)
     }

@@ -12,20 +12,20 @@ use crate::store::{DbIndex, Keyspace, SlotData, WatchFlag};
 
 /// A registration of a client under a key.
 pub enum KeyRegistration {
-    Watched { db: DbIndex, key: Vec<u8>, flag: WatchFlag },
-    Blocked { db: DbIndex, key: Vec<u8>, ticket: u64 },
+    Watched { slot: SlotId, db: DbIndex, key: Vec<u8>, flag: WatchFlag },
+    Blocked { slot: SlotId, db: DbIndex, key: Vec<u8>, ticket: u64 },
 }
 
 impl KeyRegistration {
     fn slot(&self) -> SlotId {
-        let (KeyRegistration::Watched { key, .. } | KeyRegistration::Blocked { key, .. }) = self;
-        SlotId::of_key(key)
+        let (KeyRegistration::Watched { slot, .. } | KeyRegistration::Blocked { slot, .. }) = self;
+        *slot
     }
 
     fn remove_from(&self, slot: &mut SlotData) {
         match self {
-            KeyRegistration::Watched { db, key, flag } => slot.unwatch(*db, key, flag),
-            KeyRegistration::Blocked { db, key, ticket } => slot.remove_blocked_client(*db, key, *ticket),
+            KeyRegistration::Watched { db, key, flag, .. } => slot.unwatch(*db, key, flag),
+            KeyRegistration::Blocked { db, key, ticket, .. } => slot.remove_blocked_client(*db, key, *ticket),
         }
     }
 

@@ -17,6 +17,7 @@ use super::{ClientHandle, ClientKind, WatchSummary, flag};
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
+use crate::cluster::NodeId;
 use crate::engine::cluster::shared::SharedWait;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::locks::slot_reservations::SlotReservation;
@@ -141,6 +142,8 @@ const WATCHED_KEY_BYTES: usize = 96;
 /// A key that was watched with WATCH. EXEC fails if it has changed.
 #[derive(Debug)]
 pub struct WatchedKey {
+    /// The slot that the key had at the time of WATCH.
+    slot: SlotId,
     pub db: DbIndex,
     pub key: Vec<u8>,
     /// False if the key was missing or had expired at the time of WATCH.
@@ -172,6 +175,12 @@ pub struct Session {
     watch_flag: WatchFlag,
     /// True if the client has watched keys on another node. These count as changed.
     pub has_lost_watch: bool,
+    /// True if a routed client watches keys through its shard sessions.
+    pub has_remote_watch: bool,
+    /// True while requests for shards must not run here. See `net/routing`.
+    pub is_routed: bool,
+    /// For a shard session that must end: the node that its router should ask, and true if it must say ASKING there.
+    pub next_node: Option<Box<(NodeId, bool)>>,
     /// CLIENT NO-TOUCH: reads do not change access times.
     pub no_touch: bool,
     /// SCRIPT DEBUG YES: the client expects that the writes of its scripts are discarded.
@@ -279,6 +288,17 @@ impl Session {
         self.handle.has_flag(flag::STANDALONE)
     }
 
+    #[inline]
+    pub fn is_shard_session(&self) -> bool {
+        self.handle.has_flag(flag::SHARD_SESSION)
+    }
+
+    /// Returns true for a client of `standalone-port` that expects all keys on this node.
+    #[inline]
+    pub fn expects_all_slots(&self) -> bool {
+        self.is_standalone() && !self.handle.has_flag(flag::ROUTED | flag::SHARD_SESSION)
+    }
+
     /// Creates a session of the server itself, without any restrictions.
     pub fn trusted(handle: Arc<ClientHandle>) -> Session {
         Session {
@@ -298,6 +318,9 @@ impl Session {
             watched_keys: Vec::new(),
             watch_flag: WatchFlag::default(),
             has_lost_watch: false,
+            has_remote_watch: false,
+            is_routed: false,
+            next_node: None,
             no_touch: false,
             is_debugging_scripts: false,
             is_asking: false,
@@ -567,13 +590,13 @@ impl Session {
 
     // ---- watched keys -----------------------------------------------------------------------------------------
 
-    /// Watches `key` of the selected database. `slot` must be the locked slot of the key.
-    pub fn watch(&mut self, slot: &mut SlotData, key: &[u8], existed: bool) {
+    /// Watches `key` of the selected database. `slot` must be the locked slot `id` of the key.
+    pub fn watch(&mut self, id: SlotId, slot: &mut SlotData, key: &[u8], existed: bool) {
         if self.watched_keys.iter().any(|watched| watched.db == self.db && watched.key == key) {
             return;
         }
         slot.watch(self.db, key, &self.watch_flag);
-        self.watched_keys.push(WatchedKey { db: self.db, key: key.to_vec(), existed });
+        self.watched_keys.push(WatchedKey { slot: id, db: self.db, key: key.to_vec(), existed });
         let mut summary = self.handle.watched.lock();
         summary.key_hashes.push(xxh3_64_with_seed(key, self.db.into()));
         summary.flag.get_or_insert_with(|| self.watch_flag.clone());
@@ -587,15 +610,15 @@ impl Session {
         engine: &Engine,
         mut with_slot_if_locked: impl FnMut(SlotId, &mut dyn FnMut(&mut SlotData)) -> bool,
     ) {
-        self.has_lost_watch = false;
+        (self.has_lost_watch, self.has_remote_watch) = (false, false);
         if self.watched_keys.is_empty() {
             return;
         }
         let mut are_removed = true;
-        for WatchedKey { db, key, .. } in self.watched_keys.drain(..) {
+        for WatchedKey { slot, db, key, .. } in self.watched_keys.drain(..) {
             let flag = &self.watch_flag;
-            if !with_slot_if_locked(SlotId::of_key(&key), &mut |slot| slot.unwatch(db, &key, flag)) {
-                let registration = KeyRegistration::Watched { db, key, flag: flag.clone() };
+            if !with_slot_if_locked(slot, &mut |slot| slot.unwatch(db, &key, flag)) {
+                let registration = KeyRegistration::Watched { slot, db, key, flag: flag.clone() };
                 are_removed &= engine.registration_cleanup.remove_or_defer(&engine.keyspace, registration);
             }
         }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
 use super::bus_outbox::Wake;
+use super::relay;
 use super::role::{KeyJob, Removal, RoleTask};
 use crate::cluster::message::{Body, Message};
 use crate::cluster::moves::protocol::{Establish, Signal, migrate_words};
@@ -217,10 +218,8 @@ impl ActionRunner {
 impl Engine {
     /// Sends a message of another node to the subscribers on this node.
     pub fn deliver_published(&self, published: &Published<'_>, wakes: &mut PendingWakes) {
-        match published.is_sharded {
-            true => self.pubsub.publish_to_shard(published.channel, published.message, wakes),
-            false => self.pubsub.publish(published.channel, published.message, wakes),
-        };
+        let (kind, channel, audience) = relay::unwrap(published, self.cluster.is_routed());
+        self.pubsub.publish_to(audience, kind, channel, published.message, wakes);
     }
 }
 

@@ -9,11 +9,13 @@ use tokio::sync::Notify;
 
 use crate::acl::{Users, password};
 use crate::base::clock;
+use crate::base::number::parse_u64;
 use crate::cluster::NodeId;
 use crate::cluster::shared::{Entry, Kind, Name, SharedValues, Value};
 use crate::config::{Config, DIRECTIVES, find_directive};
 use crate::engine::Engine;
 use crate::resp::ReplyError;
+use crate::store::DbIndex;
 
 /// The user name with which a node logs in. No real user has a space in its name.
 pub const NODE_USER: &[u8] = b"cluster node";
@@ -142,7 +144,7 @@ impl Engine {
             (Kind::User, name) => rules_of(&self.users, name),
             (Kind::Script, sha) => Some(self.scripting.cache.get(sha)?.body.to_vec()),
             (Kind::Source, _) => self.source().map(|source| source.encode()),
-            (Kind::FirstValues | Kind::ScriptFlush | Kind::NodeKey | Kind::UserSave, _) => None,
+            (Kind::FirstValues | Kind::ScriptFlush | Kind::NodeKey | Kind::Undeclared | Kind::UserSave, _) => None,
         }
     }
 
@@ -178,6 +180,21 @@ impl Engine {
             shared.written_lines.extend(lines.into_iter().map(|(name, value)| (name, password::hash(&value))));
             shared.change_count += 1;
         });
+    }
+
+    /// Records for all nodes that a program needs several slots of this database on one shard, without naming them.
+    pub fn note_undeclared_keys(&self, db: DbIndex) {
+        let name = Name::new(Kind::Undeclared, db.to_string());
+        if self.cluster.shared.lock().values.get(&name).is_none() {
+            self.cluster.shared.update(|shared| shared.change(name, None));
+        }
+    }
+
+    /// Returns the databases of [`Engine::note_undeclared_keys`].
+    pub fn undeclared_databases(&self) -> BTreeSet<u64> {
+        let shared = self.cluster.shared.lock();
+        let names = shared.values.all().filter_map(|entry| entry.name.parts());
+        names.filter(|(kind, _)| *kind == Kind::Undeclared).filter_map(|(_, db)| parse_u64(db)).collect()
     }
 
     /// Returns the password for [`NODE_USER`], if the cluster knows the key of this node.

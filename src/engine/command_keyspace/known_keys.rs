@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use crate::base::key_slot::SlotId;
-use crate::store::Keyspace;
+use crate::store::{DbIndex, Keyspace};
 
 /// The slot and the hash of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,8 +15,8 @@ pub struct KeyLocation {
 
 impl KeyLocation {
     #[inline]
-    pub fn new(keyspace: &Keyspace, key: &[u8]) -> KeyLocation {
-        KeyLocation { slot: SlotId::of_key(key), hash: keyspace.hasher().hash(key) }
+    pub fn new(keyspace: &Keyspace, db: DbIndex, key: &[u8]) -> KeyLocation {
+        KeyLocation { slot: keyspace.placement(db).slot(key), hash: keyspace.hasher().hash(key) }
     }
 }
 

@@ -41,6 +41,8 @@ pub enum Rerun {
     ReplyMemory,
     /// The command works in steps, and has ended one of them. Its changes stay.
     NextStep,
+    /// The command needs a slot of another node. Only for `standalone-port`.
+    Elsewhere,
 }
 
 pub struct LockedSlots<'a> {
@@ -162,6 +164,12 @@ impl<'a> LockedSlots<'a> {
 
     // ---- which slots are locked -----------------------------------------------------------------------------------
 
+    /// Returns true if the command has locked several slots, and this node of the cluster owns each of them.
+    pub fn has_several_owned_slots(&self) -> bool {
+        let SlotGuards::Several(slots) = &self.guards else { return false };
+        slots.iter().all(|(_, slot)| !slot.state().has(SlotState::NOT_OWNED))
+    }
+
     /// Returns true if the command has locked exactly one slot, and this node of the cluster owns it.
     #[inline(always)]
     pub fn has_one_owned_slot(&self) -> bool {
@@ -208,6 +216,10 @@ impl<'a> LockedSlots<'a> {
     /// pending effects, to keep their order.
     pub fn has_any_locked(&self) -> bool {
         !matches!(self.guards, SlotGuards::Nothing)
+    }
+
+    pub fn keyspace(&self) -> &'a Keyspace {
+        self.keyspace
     }
 
     pub fn has_all_locked(&self) -> bool {

@@ -232,7 +232,7 @@ impl CommandKeyspace<'_> {
         }
         let is_large = commands.iter().map(EffectCommand::log_bytes).sum::<usize>() > COPIED_BYTES_MAX;
         for command in commands {
-            let change = self.number_change(command.slot(), command.db, &[]);
+            let change = self.number_change(self.slot_of(command.db, command.key()), command.db, &[]);
             self.pending_effects.collect(|collected| match is_large {
                 true => collected.for_log.push_owned(&change, command.encoded),
                 false => collected.for_log.push_encoded(&change, command.encoded.view()),

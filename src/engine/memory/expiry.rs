@@ -156,7 +156,7 @@ impl ExpiryThread {
 pub fn expire_local_keys(engine: &Engine) {
     let sink = engine.effect_sink();
     for (index, key) in engine.replication.role.local_expiries.take_all() {
-        let id = SlotId::of_key(&key);
+        let id = engine.keyspace.placement(index).slot(&key);
         let (_shared_guard, mut slot) = lock_slot(engine, id);
         let (hasher, now_ms) = (engine.keyspace.hasher(), clock::unix_ms());
         let entry = slot.db(index).and_then(|db| Some(db.entry(db.find(hasher.hash(&key), &key)?)));

@@ -40,9 +40,9 @@ impl<'a> BackgroundEvents<'a> {
             let (changed, wakes) = (&mut self.broadcast_keys, &mut self.wakes);
             engine.tracking.invalidate(&engine.clients, key, 0, true, changed, wakes);
         }
-        if self.enabled_events & class != 0 && engine.pubsub.may_have_event_subscribers() {
+        if self.enabled_events & class != 0 && engine.may_have_event_subscribers() {
             engine.tracking.broadcast(&mut self.broadcast_keys, &mut self.wakes, &engine.clients, &engine.users);
-            notify::publish(&engine.pubsub, self.enabled_events, db, event, key, fields, &mut self.wakes);
+            notify::publish(engine, self.enabled_events, db, event, key, fields, &mut self.wakes);
         }
     }
 }

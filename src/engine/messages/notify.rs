@@ -4,11 +4,10 @@
 //! order in which they were recorded, before the slots are unlocked. Events that the directive `notify-keyspace-events`
 //! does not select are not recorded.
 
-use super::pubsub::PubSub;
 use crate::base::number::DecimalText;
 use crate::config::special_values::KeyspaceEvents;
-use crate::engine::CommandKeyspace;
 use crate::engine::clients::mailbox::PendingWakes;
+use crate::engine::{CommandKeyspace, Engine};
 use crate::store::{DbIndex, ValueType};
 
 pub const GENERIC: u32 = KeyspaceEvents::GENERIC;
@@ -49,7 +48,7 @@ pub fn enabled_events(directive: KeyspaceEvents) -> u32 {
 
 /// Publishes an event on the channel types that `enabled_events` selects.
 pub fn publish(
-    pubsub: &PubSub,
+    engine: &Engine,
     enabled_events: u32,
     db: DbIndex,
     name: &str,
@@ -60,7 +59,7 @@ pub fn publish(
     let db = DecimalText::new(i64::from(db));
     let mut publish_on = |family: &[u8], name: &[u8], payload: &[u8]| {
         let channel = [b"__", family, b"@", db.as_bytes(), b"__:", name].concat();
-        pubsub.publish(&channel, payload, wakes);
+        engine.publish_event(&channel, payload, wakes);
     };
     if enabled_events & KeyspaceEvents::KEYSPACE != 0 {
         publish_on(b"keyspace", key, name.as_bytes());

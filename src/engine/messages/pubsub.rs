@@ -37,6 +37,21 @@ pub enum SubscriptionKind {
     ShardChannel = 2,
 }
 
+/// The subscribers that get a message, by the port to which they have connected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    All,
+    Port,
+    Standalone,
+}
+
+impl Audience {
+    fn has(self, client: &ClientHandle) -> bool {
+        client.state() == ClientState::Open
+            && (self == Audience::All || (self == Audience::Standalone) == client.has_flag(flag::STANDALONE))
+    }
+}
+
 /// Tables of names keep space for at least this many names.
 const KEPT_NAMES: usize = 128;
 
@@ -124,7 +139,7 @@ impl ChannelMap {
     /// unlocks the channel.
     fn send(
         &self,
-        message_type: &str,
+        (audience, message_type): (Audience, &str),
         name: &[u8],
         payload: &[u8],
         wakes: &mut PendingWakes,
@@ -134,8 +149,8 @@ impl ChannelMap {
         // subscribers in different orders.
         let may_have_subscribers = self.filter.count(name).load(Ordering::SeqCst) > 0;
         let subscribers = may_have_subscribers.then(|| self.channels.get_mut(name)).flatten();
-        let sent =
-            subscribers.as_ref().map_or(0, |found| send(found, &[message_type.as_bytes(), name, payload], wakes));
+        let parts = [message_type.as_bytes(), name, payload];
+        let sent = subscribers.as_ref().map_or(0, |found| send(found, audience, &parts, wakes));
         then(wakes);
         sent
     }
@@ -147,10 +162,10 @@ fn is_mostly_empty(len: usize, capacity: usize) -> bool {
 }
 
 /// Sends a message to all these clients, except those whose connections end. Returns their number.
-fn send(subscribers: &Subscribers, parts: &[&[u8]], wakes: &mut PendingWakes) -> usize {
+fn send(subscribers: &Subscribers, audience: Audience, parts: &[&[u8]], wakes: &mut PendingWakes) -> usize {
     let message = Message::new(parts.len(), |reply| parts.iter().for_each(|part| reply.bulk(part)));
     let mut count = 0;
-    for client in subscribers.values().filter(|client| client.state() == ClientState::Open) {
+    for client in subscribers.values().filter(|client| audience.has(client)) {
         wakes.send(client, &message);
         count += 1;
     }
@@ -174,6 +189,8 @@ pub struct PubSub {
     pattern_publish_lock: Mutex<()>,
     /// Number of subscriptions that can get keyspace events.
     event_subscription_count: AtomicUsize,
+    /// Number of subscriptions of the clients of `standalone-port`.
+    standalone_count: AtomicUsize,
 }
 
 impl PubSub {
@@ -194,6 +211,9 @@ impl PubSub {
         }
         if may_get_events(kind, name) {
             self.event_subscription_count.fetch_add(1, Ordering::SeqCst);
+        }
+        if client.has_flag(flag::STANDALONE) {
+            self.standalone_count.fetch_add(1, Ordering::Relaxed);
         }
         if kind == SubscriptionKind::Pattern {
             let mut patterns = self.patterns.write();
@@ -218,6 +238,9 @@ impl PubSub {
         }
         if may_get_events(kind, name) {
             self.event_subscription_count.fetch_sub(1, Ordering::SeqCst);
+        }
+        if client.has_flag(flag::STANDALONE) {
+            self.standalone_count.fetch_sub(1, Ordering::Relaxed);
         }
         if kind == SubscriptionKind::Pattern {
             let mut patterns = self.patterns.write();
@@ -251,11 +274,29 @@ impl PubSub {
         self.event_subscription_count.load(Ordering::SeqCst) > 0
     }
 
+    pub fn has_standalone_subscribers(&self) -> bool {
+        self.standalone_count.load(Ordering::Relaxed) > 0
+    }
+
     /// Sends a message to all subscribers of a channel, and to clients with matching patterns. Returns the number of
     /// messages sent.
     pub fn publish(&self, channel: &[u8], payload: &[u8], wakes: &mut PendingWakes) -> usize {
-        if self.pattern_count.load(Ordering::Acquire) == 0 {
-            return self.channels.send("message", channel, payload, wakes, |_| ());
+        self.publish_to(Audience::All, SubscriptionKind::Channel, channel, payload, wakes)
+    }
+
+    /// Like [`PubSub::publish`], for some subscribers. Patterns do not apply to shard channels.
+    pub fn publish_to(
+        &self,
+        audience: Audience,
+        kind: SubscriptionKind,
+        channel: &[u8],
+        payload: &[u8],
+        wakes: &mut PendingWakes,
+    ) -> usize {
+        if kind == SubscriptionKind::ShardChannel {
+            return self.shard_channels.send((audience, "smessage"), channel, payload, wakes, |_| ());
+        } else if self.pattern_count.load(Ordering::Acquire) == 0 {
+            return self.channels.send((audience, "message"), channel, payload, wakes, |_| ());
         }
         let patterns = self.patterns.read();
         // Publishers can search for matching patterns at the same time. They wait for each other only if a pattern
@@ -263,18 +304,31 @@ impl PubSub {
         let matching: SmallVec<[_; 4]> =
             patterns.iter().filter(|(pattern, _)| glob::matches(pattern, channel, false)).collect();
         let mut matched = 0;
-        let sent = self.channels.send("message", channel, payload, wakes, |wakes| {
+        let sent = self.channels.send((audience, "message"), channel, payload, wakes, |wakes| {
             let _alone = (!matching.is_empty()).then(|| self.pattern_publish_lock.lock());
             for (pattern, subscribers) in &matching {
-                matched += send(subscribers, &[b"pmessage", pattern, channel, payload], wakes);
+                matched += send(subscribers, audience, &[b"pmessage", pattern, channel, payload], wakes);
             }
         });
         sent + matched
     }
 
-    /// Sends a message to all subscribers of a shard channel. Patterns do not apply to shard channels.
+    /// Sends a message to all subscribers of a shard channel.
     pub fn publish_to_shard(&self, channel: &[u8], payload: &[u8], wakes: &mut PendingWakes) -> usize {
-        self.shard_channels.send("smessage", channel, payload, wakes, |_| ())
+        self.publish_to(Audience::All, SubscriptionKind::ShardChannel, channel, payload, wakes)
+    }
+
+    /// Returns the number of messages that publishing on this channel would send.
+    pub fn receiver_count(&self, kind: SubscriptionKind, channel: &[u8]) -> usize {
+        let patterns = self.patterns.read();
+        let matching = patterns
+            .iter()
+            .filter(|(pattern, _)| kind == SubscriptionKind::Channel && glob::matches(pattern, channel, false));
+        matching.map(|(_, subscribers)| subscribers.len()).sum::<usize>() + self.subscriber_count(kind, channel)
+    }
+
+    pub fn patterns(&self) -> Vec<Name> {
+        self.patterns.read().keys().cloned().collect()
     }
 
     /// Returns the channels that have subscribers and match `pattern`.

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use crate::base::key_slot::SlotId;
 use crate::base::random;
 use crate::base::slot_set::SlotSet;
+use crate::store::placement::{Rule, Rules};
 
 const SHARDS: usize = 64;
 /// Estimated memory for a key besides its name, and for one client of a key.
@@ -123,13 +124,16 @@ impl TrackedKeys {
         Some(readers)
     }
 
-    /// Iterates over the keys of these slots. Holds no lock between two steps.
-    pub fn keys_of_slots(&self, slots: &SlotSet) -> impl Iterator<Item = Arc<[u8]>> {
-        let shards: BTreeSet<usize> = slots.iter().map(shard_index).collect();
+    /// Iterates over the keys that can be in these slots. Holds no lock between two steps.
+    pub fn keys_of_slots(&self, slots: &SlotSet, rules: &Rules) -> impl Iterator<Item = Arc<[u8]>> {
+        let rules: Vec<&Rule> = rules.all().iter().filter(|rule| slots.contains(rule.slot)).collect();
+        let shards: BTreeSet<usize> =
+            if rules.is_empty() { slots.iter().map(shard_index).collect() } else { (0..SHARDS).collect() };
         shards.into_iter().flat_map(move |index| {
             let shard = self.shards[index].lock();
             let keys = shard.keys.iter().map(|(key, _)| key);
-            keys.filter(|key| slots.contains(SlotId::of_key(key))).cloned().collect::<Vec<Key>>()
+            let has_rule = |key: &Key| rules.iter().any(|rule| key.starts_with(&rule.prefix));
+            keys.filter(|key| slots.contains(SlotId::of_key(key)) || has_rule(key)).cloned().collect::<Vec<Key>>()
         })
     }
 

@@ -27,6 +27,7 @@ use crate::engine::clients::mailbox::{Message, PendingWakes};
 use crate::engine::clients::{ClientHandle, ClientState, Clients, flag};
 use crate::resp::{Protocol, ReplyWriter};
 use crate::store::Keyspace;
+use crate::store::placement::Rules;
 
 /// Channel on which a RESP2 client gets the invalidation messages of another client.
 const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -40,7 +41,7 @@ const TRACKING_FLAGS: u32 = flag::TRACKING | flag::TRACKING_BROADCAST | flag::TR
 type Prefix = Box<[u8]>;
 
 /// Options of CLIENT TRACKING.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrackingOptions {
     pub broadcast: bool,
     pub opt_in: bool,
@@ -220,7 +221,7 @@ impl Tracking {
         for (prefix, prefix_clients) in self.prefixes.read().iter() {
             let matching = || keys.iter().filter(|(key, _)| key.starts_with(prefix));
             let matching_keys: Vec<&[u8]> = matching().map(|(key, _)| &key[..]).collect();
-            for client in prefix_clients.values().filter(|_| !matching_keys.is_empty()) {
+            for client in prefix_clients.values().filter(|client| !matching_keys.is_empty() && is_served_here(client)) {
                 let Some(user) = users.get(&client.names.lock().user) else { continue };
                 let has_no_loop = client.has_flag(flag::TRACKING_NO_LOOP);
                 let others: Vec<&[u8]>;
@@ -245,6 +246,12 @@ impl Tracking {
         for client in clients.all() {
             send_invalidation(clients, &client, &Invalidation::All, wakes);
         }
+    }
+
+    /// Sends an invalidation that a shard has made for a routed client. `None` means all keys.
+    pub fn pass_on(&self, clients: &Clients, client: &Arc<ClientHandle>, keys: Option<&[&[u8]]>) {
+        let invalidation = keys.map_or(Invalidation::All, Invalidation::Keys);
+        send_invalidation(clients, client, &invalidation, &mut PendingWakes::default());
     }
 
     /// Must be called after the user of a client has changed. If the client will miss changes of keys that it has read,
@@ -274,13 +281,18 @@ impl Tracking {
 
     /// Sets the slots that this node of a cluster can serve. Notifies the clients that have read keys of the slots that
     /// it has lost. This includes missing keys, because the new owner can create them.
-    pub fn set_served_slots(&self, clients: &Clients, served: SlotSet) {
+    pub fn set_served_slots(&self, clients: &Clients, served: SlotSet, rules: &Rules) {
         let lost = std::mem::replace(&mut *self.served_slots.lock(), served.clone()).without(&served);
         let mut wakes = PendingWakes::for_background();
-        for key in self.table.keys_of_slots(&lost) {
+        for key in self.table.keys_of_slots(&lost, rules) {
             notify_readers(clients, &key, &self.table.remove(&key).unwrap_or_default(), &mut wakes);
         }
     }
+}
+
+/// A routed client gets the changes of prefixes from its shard sessions.
+fn is_served_here(client: &ClientHandle) -> bool {
+    !client.has_flag(flag::ROUTED)
 }
 
 /// Tells the readers of a key that the server no longer tracks it.

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::base::key_slot::SlotId;
 use crate::log::journal::Journal;
 use crate::log::journal_health::{JournalError, JournalState};
 use crate::log::record::{self, EffectArguments, OwnedEffect};
@@ -256,8 +255,8 @@ impl EffectCommand {
         self.encoded.view().arguments()
     }
 
-    pub fn slot(&self) -> SlotId {
-        SlotId::of_key(self.arguments().nth(self.key_index).expect("the command has its key"))
+    pub fn key(&self) -> &[u8] {
+        self.arguments().nth(self.key_index).expect("the command has its key")
     }
 
     /// Returns the log space that the command needs.

@@ -95,6 +95,11 @@ impl Scripts {
         self.tables.read().by_sha.get(&sha).cloned()
     }
 
+    /// Returns true if only EVAL has brought the script. Other nodes can lack it then.
+    pub fn is_evictable(&self, script: &Script) -> bool {
+        self.tables.read().evictable.iter().any(|other| other.id == script.id)
+    }
+
     /// Registers a script, and evicts others if necessary. If it is already registered, returns the existing one, with
     /// the longer of the two retentions.
     pub fn add(&self, script: Arc<Script>, retention: Retention, evicted: &SharedCounter) -> Arc<Script> {

@@ -26,6 +26,7 @@ use crate::engine::Engine;
 use crate::engine::persistence_state::restriction;
 use crate::metrics::counter::SharedCounter;
 use crate::store::entry_table::CURSOR_END;
+use crate::store::indexer::INDEXED_DB;
 use crate::store::{DbRef, StoredEntry};
 
 /// Each index copies a row. For a row of this size, it first checks the room.
@@ -284,8 +285,8 @@ impl LiveIndex {
     }
 
     /// Returns false if SKIPINITIALSCAN may protect the key from a deletion with the index. The slot must be locked.
-    pub fn may_delete(&self, key: &[u8]) -> bool {
-        self.new_keys.as_ref().is_none_or(|new_keys| new_keys.contains(SlotId::of_key(key), key))
+    pub fn may_delete(&self, id: SlotId, key: &[u8]) -> bool {
+        self.new_keys.as_ref().is_none_or(|new_keys| new_keys.contains(id, key))
     }
 
     // ---- following the keys ---------------------------------------------------------------------------------------
@@ -428,7 +429,7 @@ impl LiveIndex {
     ) -> Result<bool, SlotBusy> {
         let keys = self.index.expired_keys(now_ms, KEYS_PER_LOCK);
         for key in &keys {
-            let id = SlotId::of_key(key);
+            let id = access.slot_of(INDEXED_DB, key);
             access.read(id, |db| self.update_key(id, db, hasher, key, now_ms))?;
         }
         Ok(!keys.is_empty())

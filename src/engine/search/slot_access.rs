@@ -2,6 +2,7 @@
 
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::LockedSlots;
+use crate::store::DbIndex;
 use crate::store::indexer::INDEXED_DB;
 use crate::store::{DbRef, Keyspace, SlotGuard};
 
@@ -21,6 +22,14 @@ pub enum SlotAccess<'a, 'k> {
 pub struct SlotBusy;
 
 impl SlotAccess<'_, '_> {
+    pub fn slot_of(&self, db: DbIndex, key: &[u8]) -> SlotId {
+        let keyspace = match self {
+            SlotAccess::Waiting(keyspace) | SlotAccess::Until(keyspace, _) => *keyspace,
+            SlotAccess::Command(slots) => slots.keyspace(),
+        };
+        keyspace.placement(db).slot(key)
+    }
+
     /// Calls `read` with the indexed keys of a slot, while the slot is locked.
     pub fn read<R>(&mut self, id: SlotId, read: impl FnOnce(DbRef<'_>) -> R) -> Result<R, SlotBusy> {
         self.with_slot(id, |slot| read(slot.db_or_empty(INDEXED_DB)))

@@ -39,6 +39,7 @@ use crate::log::transaction::TransactionBuffer;
 use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, RequestKind, RunConditions, StreamState};
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
+use crate::store::Placement;
 
 /// Result of [`ParallelApplier::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,12 +158,13 @@ fn classify(lookup: &CommandLookup, engine: &Engine, args: &[&[u8]], slots: &mut
     }
     if command.has(BLOCKING | MIGRATES | RUNS_SCRIPT | SCANS_SLOTS | TOUCHES_ARBITRARY_KEYS)
         || command.needs_all_slots(args)
+        || engine.keyspace.rules.may_apply()
         || command.has(FOLLOWS_LINKS) && !engine.cluster.keeps_slots_apart()
     {
         return RequestKind::Other;
     }
     let slots_before = slots.len();
-    keys::add_slots(command, args, slots);
+    keys::add_slots(Placement::ByName, command, args, slots);
     match slots.len() - slots_before {
         1 => RequestKind::Write,
         2.. if effects::applies_to_each_key(command) => RequestKind::Write,

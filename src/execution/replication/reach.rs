@@ -9,8 +9,9 @@ use crate::execution::spec::{
     ADMIN, BEGINS_QUEUE, CHECKS_LINK, CommandGroup, PER_KEY, PUBSUB, REPLACES_DATABASES, RUNS_QUEUE, RUNS_SCRIPT, WRITE,
 };
 use crate::replication::stream_parser::Reach;
+use crate::store::Placement;
 
-pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
+pub fn reach_of(lookup: &CommandLookup, placement: Placement<'_>, args: &[&[u8]]) -> Reach {
     if args.is_empty() {
         return Reach::Nothing;
     }
@@ -33,7 +34,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         _ => {}
     }
     let mut slots = SmallVec::new();
-    keys::add_slots(command, args, &mut slots);
+    keys::add_slots(placement, command, args, &mut slots);
     // Scripts and SORT with patterns can use keys that are not in their arguments.
     if slots.is_empty() || command.has(RUNS_SCRIPT) || command.needs_all_slots(args) {
         return Reach::Unknown;
@@ -73,7 +74,7 @@ mod tests {
             ("CLUSTER SETSLOT 1 STABLE", Reach::Server),
         ] {
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            assert_eq!(reach_of(&lookup, &args), reach, "{line}");
+            assert_eq!(reach_of(&lookup, Placement::ByName, &args), reach, "{line}");
         }
     }
 }

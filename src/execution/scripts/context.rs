@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use smallvec::SmallVec;
+
 use super::find::is_read_only;
 use super::run::is_memory_full;
 use crate::base::clock::{self, RawTicks, Ticks};
@@ -19,12 +21,13 @@ use crate::engine::script::{BusyScript, CallResult, Interrupt, Runnable, ScriptH
 use crate::execution::admission::{Admission, Caller, ScriptLimits};
 use crate::execution::call::run_handler;
 use crate::execution::context::Cx;
-use crate::execution::keys::{self, KeyPositions, KeyRefs};
+use crate::execution::keys::{self, KeyPositions};
 use crate::execution::redirect::{self, Unserved};
 use crate::execution::registry::Command;
 use crate::execution::replication::copy_check;
 use crate::execution::slot_locks::check_refused_slots;
 use crate::execution::spec::{SCANS_SLOTS, WRITE};
+use crate::execution::spread::Needs;
 use crate::execution::{Refusal, effects, log_space, statistics};
 use crate::resp::reply::ReplyFits;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -36,6 +39,10 @@ const SERVE_OTHERS_PERIOD_NS: u64 = 1_000_000;
 /// A `LockTimeout` ends early if its busy flag is true. A waiting script checks for interrupts itself, so it passes
 /// this flag, which is always false.
 static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
+
+const OTHER_SHARD: ReplyError = ReplyError::new(
+    "ERR Script attempted to access a key of another shard. To put its keys on one shard, use 'cairn cluster keep-together'",
+);
 
 /// Returns the error for a command of a script that this node of a cluster does not serve.
 fn cluster_error(command: &Command, unserved: Unserved, config: &Config) -> ReplyError {
@@ -69,6 +76,8 @@ pub struct ScriptContext<'c, 'a> {
     /// `may_cross_slots` is true.
     cluster_slot: Option<SlotId>,
     may_cross_slots: bool,
+    /// On `standalone-port`, the slots of the declared keys, until the script uses another slot.
+    declared_slots: Option<SmallVec<[SlotId; 8]>>,
     /// True if the call is not part of a transaction.
     is_single_call: bool,
     client_protocol: Protocol,
@@ -98,6 +107,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         // As in Redis, memory is checked once, when the script starts. If memory is full, commands that need memory are
         // rejected, unless the script has the flag `allow-oom`.
         let memory_full = is_memory_full(cx) && !(declares && flags & ALLOW_OOM != 0);
+        let placement = cx.keyspace.placement();
+        let slot_of = |key: &&[u8]| placement.slot(key);
         ScriptContext {
             runnable,
             args,
@@ -106,7 +117,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
                 is_memory_full: memory_full,
                 has_written: false,
             },
-            cluster_slot: keys.first().map(|key| SlotId::of_key(key)),
+            cluster_slot: keys.first().map(slot_of),
+            declared_slots: cx.session.is_standalone().then(|| keys.iter().map(slot_of).collect()),
             may_cross_slots: !declares || flags & ALLOW_CROSS_SLOT != 0,
             is_single_call,
             client_protocol: cx.reply.protocol,
@@ -153,21 +165,17 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         match command.key_positions {
             _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => {
                 self.lock_all_slots()?;
-                check_refused_slots(self.cx.engine(), command, args)
+                check_refused_slots(self.cx.engine(), self.cx.keyspace.db, command, args)
                     .map_err(|error| self.refuse_command(Some(command), error))
             }
             KeyPositions::None => Ok(()),
-            KeyPositions::One(at) => self.lock_slot(command, SlotId::of_key(args[usize::from(at)])),
-            KeyPositions::Variable => {
-                let mut found = KeyRefs::new();
-                // If the keys are invalid, the handler returns the error.
-                if keys::find_keys(command, args, &mut found).is_err() {
-                    return Ok(());
-                }
-                found.iter().try_for_each(|key| self.lock_slot(command, SlotId::of_key(args[key.index as usize])))
+            KeyPositions::One(at) if !command.names_databases() => {
+                self.lock_slot(command, self.cx.keyspace.placement().slot(args[usize::from(at)]))
             }
-            positions => {
-                positions.indexes(args.len()).try_for_each(|at| self.lock_slot(command, SlotId::of_key(args[at])))
+            _ => {
+                let mut slots = SmallVec::new();
+                keys::add_slots(self.cx.keyspace.placement(), command, args, &mut slots);
+                slots.into_iter().try_for_each(|slot| self.lock_slot(command, slot))
             }
         }
     }
@@ -220,6 +228,10 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             return Ok(());
         }
         let exists = |db, key: &[u8]| keyspace.value_type(db, key).is_some();
+        if session.is_standalone() {
+            let outcome = redirect::check(worker, session, command, args, exists);
+            return self.check_shard(command, args, outcome.err());
+        }
         let own_slot = || {
             let slot = redirect::slot_of(&worker.engine, session, command, args)?;
             (worker.engine.cluster.topology()?.owner(slot) == SlotOwner::Myself).then_some(slot)
@@ -232,7 +244,6 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             {
                 own_slot()
             }
-            Err(_) if self.limits.has_written && session.is_standalone() => None,
             // The handover has begun during the script, and waits for its end.
             Err(Unserved::Refused(Refusal::HandingOver)) => own_slot(),
             Err(unserved) => {
@@ -246,6 +257,40 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         }
         let text = "ERR Script attempted to access keys that do not hash to the same slot";
         Err(self.refuse_command(Some(command), ReplyError::new(text)))
+    }
+
+    /// Ends [`ScriptContext::check_cluster`] for a client of `standalone-port`.
+    fn check_shard(
+        &mut self,
+        command: &'static Command,
+        args: &[&[u8]],
+        unserved: Option<Unserved>,
+    ) -> Result<(), CallResult> {
+        let (engine, db, mut needs) = (self.cx.engine(), self.cx.keyspace.db, Needs::default());
+        if self.declared_slots.is_some() || unserved.is_some() {
+            needs.add_call(&engine.keyspace, db, command, args);
+        }
+        let is_undeclared = |declared: &mut SmallVec<[SlotId; 8]>| {
+            needs.has_all_slots || needs.slots.iter().any(|slot| !declared.contains(slot))
+        };
+        if self.declared_slots.take_if(is_undeclared).is_some() {
+            engine.note_undeclared_keys(db);
+        }
+        let Some((unserved, topology)) = unserved.zip(engine.cluster.topology()) else { return Ok(()) };
+        let is_own = |slot: &SlotId| topology.owner(*slot) == SlotOwner::Myself;
+        let has_slots = needs.slots.iter().all(is_own) && (!needs.has_all_slots || topology.owns_all_slots());
+        let error = match unserved {
+            // An error now would leave only a part of the script's writes. A handover waits for the script.
+            Unserved::Refused(Refusal::HandingOver) if has_slots => return Ok(()),
+            Unserved::Refused(Refusal::ClusterDown | Refusal::ClusterDownForWrites) => {
+                if self.limits.has_written && (has_slots || !engine.cluster.is_routed()) {
+                    return Ok(());
+                }
+                cluster_error(command, unserved, &engine.config.load())
+            }
+            _ => OTHER_SHARD,
+        };
+        Err(self.refuse_command(Some(command), error))
     }
 
     fn lock_all_slots(&mut self) -> Result<(), CallResult> {

@@ -163,7 +163,7 @@ impl Connection {
                         reply_unblock_error(worker, blocked_client.call.command, ROLE_CHANGED_ERROR, &mut reply)
                     }
                     UnblockReason::Redirected => {
-                        let error = redirect::unblock_error(&worker.engine, &self.handle, &blocked_client.call.keys);
+                        let error = redirect::unblock_error(&worker.engine, &self.handle, &blocked_client.call);
                         reply_unblock_error(worker, blocked_client.call.command, error, &mut reply);
                     }
                 }
@@ -242,7 +242,7 @@ impl Connection {
     pub(super) fn retry_blocked(&self, shared: &mut WorkerShared) {
         let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on else { return };
         let db = blocked_client.call.db;
-        let keys = blocked_client.call.keys.iter().map(|key| ReadyKey { db, key: key[..].into() }).collect();
+        let keys = blocked_client.call.keys.iter().map(|(_, key)| ReadyKey { db, key: key[..].into() }).collect();
         shared.executor.serve_blocked_clients(keys);
     }
 

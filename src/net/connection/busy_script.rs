@@ -23,7 +23,10 @@ const READ_BYTES: usize = 16 * 1024;
 impl Connection {
     /// Reads from the socket once, runs the complete requests and sends as many replies as the socket accepts.
     pub fn serve_during_script(&mut self, executor: &mut Executor) {
-        if self.session.handle.has_flag(flag::FORWARDED) || self.serve_link_during_script(executor) {
+        if self.session.handle.has_flag(flag::FORWARDED)
+            || self.awaits_shards()
+            || self.serve_link_during_script(executor)
+        {
             return;
         }
         // If another thread is writing to the socket, try again at the next interruption of the script.

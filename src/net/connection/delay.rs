@@ -28,6 +28,8 @@ pub(super) enum RequestDelay {
     Barrier(BarrierWait),
     /// The client does not read its replies, and there is no memory for more.
     UnreadReplies,
+    /// The request of a shard session needs another node, so the session ends.
+    Leaving,
 }
 
 impl Connection {
@@ -56,7 +58,8 @@ impl Connection {
             DelayReason::Migration { generation } => Some(RequestDelay::Migration(generation)),
             DelayReason::EarlierInput => Some(RequestDelay::Barrier(shared.barrier.enter(class, cx.waker().clone()))),
             DelayReason::UnreadReplies => Some(RequestDelay::UnreadReplies),
-            DelayReason::Blocked | DelayReason::Yield => None,
+            DelayReason::Elsewhere if self.session.is_shard_session() => Some(RequestDelay::Leaving),
+            DelayReason::Blocked | DelayReason::Yield | DelayReason::Elsewhere => None,
         };
         let (is_shown, holds_messages) = match reason {
             DelayReason::Pause { .. }
@@ -65,6 +68,7 @@ impl Connection {
             | DelayReason::Migration { .. } => (true, true),
             DelayReason::Yield => (false, self.can_run_input()),
             DelayReason::Blocked => (true, false),
+            DelayReason::Elsewhere => (false, false),
             // Neither long work nor a client or node that does not read may stop the messages of others.
             DelayReason::LongWork { .. } | DelayReason::OutputFull { .. } | DelayReason::UnreadReplies => (true, false),
             DelayReason::EarlierInput => (false, is_before_subscription),
@@ -108,6 +112,7 @@ impl Connection {
                 wait.is_over()
             }
             RequestDelay::UnreadReplies => !self.has_too_many_replies(worker),
+            RequestDelay::Leaving => false,
         };
         if over {
             self.delay = None;

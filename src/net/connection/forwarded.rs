@@ -13,8 +13,10 @@ use crate::base::clock;
 use crate::cluster::topology::Primary;
 use crate::engine::clients::{Peer, flag};
 use crate::execution::CommandLookup;
-use crate::execution::spec::{ADMIN, BLOCKING, MAY_REPLICATE, PUBLISHES, READONLY, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
-use crate::net::forwarding::{Channel, ChannelEnd, Frame, Opening, READ_BYTES, REPORTED_BYTES, WINDOW_BYTES};
+use crate::execution::registry::Command;
+use crate::net::forwarding::{
+    Channel, ChannelEnd, Frame, LinkPurpose, Opening, READ_BYTES, REPORTED_BYTES, WINDOW_BYTES,
+};
 use crate::net::worker::WorkerShared;
 use crate::resp::parser::{self, Parsed, RequestLimits};
 
@@ -24,7 +26,6 @@ const KEPT_BYTES_MAX: usize = 4 << 10;
 const REFUSAL_MS: u64 = 1000;
 const NO_CLUSTER: &str =
     "CLUSTERDOWN This node is in no cluster yet. Give its port, and not its standalone-port, to 'cairn cluster create'";
-const SEVERAL_SHARDS: &str = "ERR standalone-port serves only a cluster with one shard";
 
 pub(super) struct Forwarded {
     /// The state of the session before the channel.
@@ -64,6 +65,11 @@ impl Forwarded {
     pub fn new(state: Vec<u8>) -> Forwarded {
         Forwarded { state, attempt: None, retry_ms: 0, timer: None, has_input_ended: false }
     }
+
+    /// Returns true if a primary may have got requests.
+    pub fn is_connected(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.channel.is_open())
+    }
 }
 
 impl Connection {
@@ -90,12 +96,11 @@ impl Connection {
         let (worker, now_ms) = (&shared.executor.worker, clock::steady_ms());
         let topology = worker.engine.cluster.topology().expect("standalone-port needs a cluster");
         match topology.primary() {
-            Primary::Myself => {
+            Primary::Myself | Primary::Routed => {
                 self.handle.set_flag(flag::FORWARDED, false);
                 self.restore_session(&forwarded.state, &worker.engine, shared.executor.lookup());
             }
             Primary::NoCluster if self.has_request(cx) => return self.refuse(NO_CLUSTER, worker),
-            Primary::Several if self.has_request(cx) => return self.refuse(SEVERAL_SHARDS, worker),
             _ if self.has_request(cx) && self.standalone().is_overdue(cx, worker) => {
                 return self.refuse_without_primary(worker);
             }
@@ -104,11 +109,11 @@ impl Connection {
                 return Poll::Pending;
             }
             Primary::Other(node) => {
-                let channel = shared.links.channel(&worker.engine, node.id, cx.waker());
+                let channel = shared.links.channel(&worker.engine, node.id, LinkPurpose::Forwarding, cx.waker());
                 forwarded.attempt = Some(Attempt::new(channel));
             }
             // A new topology wakes the client.
-            Primary::Unknown | Primary::NoCluster | Primary::Several => return Poll::Pending,
+            Primary::Unknown | Primary::NoCluster => return Poll::Pending,
         }
         Poll::Ready(Place::Changed)
     }
@@ -122,6 +127,10 @@ impl Connection {
         let attempt = forwarded.attempt.as_mut().expect("the caller has checked it");
         if attempt.opened_ms.take_if(|opened_ms| clock::steady_ms() > *opened_ms + REFUSAL_MS).is_some() {
             self.standalone().end_wait();
+        }
+        if !attempt.channel.is_open() && shared.executor.worker.engine.cluster.is_routed() {
+            forwarded.attempt = None;
+            return Poll::Ready(Place::Changed);
         }
         let mut received = attempt.channel.received();
         let run_bytes = received.run_bytes.clamp(attempt.dropped_bytes, attempt.sent_bytes);
@@ -169,7 +178,8 @@ impl Connection {
         if !attempt.channel.is_open() {
             let Peer::Tcp { peer, local } = self.handle.peer else { unreachable!("standalone-port uses TCP") };
             let (has_tls, LastWrite { id, offset, .. }) = (self.handle.has_tls(), &self.standalone().last_write);
-            let opening = Opening { peer, local, has_tls, last_write: (id, *offset), state: &forwarded.state };
+            let opening =
+                Opening { peer, local, has_tls, routed_id: 0, last_write: (id, *offset), state: &forwarded.state };
             attempt.channel.send(&Frame::Open(opening));
             attempt.opened_ms = Some(clock::steady_ms());
         }
@@ -192,7 +202,7 @@ impl Connection {
     }
 
     /// Appends new input. Returns false at its end.
-    fn read_for_channel(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<bool> {
+    pub(super) fn read_for_channel(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<bool> {
         let count = if self.input.len() < KEPT_BYTES_MAX && !shared.read_buffer.is_empty() {
             let mut read = ReadBuf::new(&mut shared.read_buffer);
             let result = ready!(self.socket.poll_read(cx, &mut read));
@@ -211,6 +221,10 @@ impl Connection {
         let attempt = forwarded.attempt.take().expect("the caller has checked it");
         let received = std::mem::take(&mut *attempt.channel.received());
         match end {
+            ChannelEnd::Killed => {
+                self.handle.kill();
+                return Poll::Ready(Place::Changed);
+            }
             ChannelEnd::Closed => return self.close_for_failover("the primary has closed it"),
             ChannelEnd::Lost if received.is_busy || !can_repeat(&self.input[..attempt.sent_len()], lookup) => {
                 return self.close_for_failover("the result of its requests is unknown");
@@ -235,13 +249,7 @@ impl Connection {
 /// Returns true if the complete requests in `input` may run a second time.
 fn can_repeat(mut input: &[u8], lookup: &CommandLookup) -> bool {
     const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: i64::MAX, authenticated: true };
-    let is_harmless = |args: &[&[u8]]| {
-        args.is_empty()
-            || lookup.resolve(args).is_ok_and(|command| {
-                !command.has(WRITE | MAY_REPLICATE | PUBLISHES | ADMIN | BLOCKING | RUNS_QUEUE)
-                    && (!command.has(RUNS_SCRIPT) || command.has(READONLY))
-            })
-    };
+    let is_harmless = |args: &[&[u8]]| args.is_empty() || lookup.resolve(args).is_ok_and(Command::may_run_twice);
     while !input.is_empty() {
         let mut args = Vec::new();
         input = match parser::parse(input, LIMITS, &mut args) {

@@ -5,6 +5,7 @@
 //! | is the primary | runs here | runs here, and its forwarder learns of the progress |
 //! | has all slots, but no permission to serve them | waits | waits |
 //! | is not the primary | is forwarded (`forwarded.rs`) | returns to its forwarder, with the requests that have not run |
+//! | has several shards in its cluster | is routed (`routed.rs`) | is routed, and returns as soon as it can |
 //!
 //! The connection closes if the client must learn of a failover: it may miss messages, the result of its write is
 //! unknown, or the new primary lacks one of its writes.
@@ -16,12 +17,14 @@ use super::forwarded::Forwarded;
 use super::{Connection, Timer, wake_at};
 use crate::acl::user::SharedUser;
 use crate::base::clock;
+use crate::base::tcp::{self, PeerStatus};
 use crate::engine::clients::blocking::BlockedCall;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::CloseMode;
 use crate::engine::{Engine, Worker};
 use crate::execution::{CommandLookup, session_state};
 use crate::net::forwarding::{Frame, Opening, Progress, REPORTED_BYTES, SessionStatus};
+use crate::net::routing::Router;
 use crate::net::worker::WorkerShared;
 use crate::resp::parser::PartialRequest;
 use crate::resp::write_command;
@@ -29,6 +32,8 @@ use crate::resp::write_command;
 /// Time for an election. A request waits for a primary for the node timeout plus this time.
 const ELECTION_MS: u64 = 5000;
 const RETRY_MS: std::ops::RangeInclusive<u64> = 1..=100;
+/// A client may close its sending side right after its last request. So a shorter wait runs this request in any case.
+const LONG_WAIT_MS: u64 = 200;
 /// Limit for a session that returns to its forwarder.
 const RETURNED_BYTES_MAX: usize = 1 << 30;
 const NO_PRIMARY: &str = "CLUSTERDOWN This node finds no primary that may run the request";
@@ -47,10 +52,15 @@ pub(super) struct LastWrite {
     pub id: Vec<u8>,
     pub offset: u64,
     /// The value of `id_changes` for which `id` is the id of this node. `None` if the write comes from another node.
-    id_changes: Option<u64>,
+    pub id_changes: Option<u64>,
 }
 
 impl LastWrite {
+    /// Returns true if this node must still check that it has the write.
+    pub fn is_foreign(&self) -> bool {
+        self.id_changes.is_none() && !self.id.is_empty()
+    }
+
     pub fn of_other_node(id: Vec<u8>, offset: u64) -> LastWrite {
         LastWrite { id, offset, id_changes: None }
     }
@@ -58,11 +68,13 @@ impl LastWrite {
 
 /// What the forwarder of a client knows.
 #[derive(Default)]
-struct Reported {
-    read_bytes: u64,
+pub(super) struct Reported {
+    pub read_bytes: u64,
+    /// For a shard session, the offset of its last write.
+    pub offset: Option<u64>,
     /// The numbers of run and written bytes in the last settled report.
     settled: (u64, u64),
-    id_changes: Option<u64>,
+    pub id_changes: Option<u64>,
     state: Vec<u8>,
     /// Keeps its memory between reports.
     next_state: Vec<u8>,
@@ -71,14 +83,17 @@ struct Reported {
 #[derive(Default)]
 pub(super) struct Standalone {
     /// The state of a client that has not run a request yet. The primary decides if it must log in.
-    first_state: Option<Vec<u8>>,
+    pub first_state: Option<Vec<u8>>,
     pub last_write: LastWrite,
     /// A blocked command that the next primary must run.
-    repeated: Vec<u8>,
+    pub repeated: Vec<u8>,
     pub forwarded: Option<Box<Forwarded>>,
-    reported: Reported,
+    pub router: Option<Box<Router>>,
+    /// The memory of the replies that the router has not delivered yet.
+    pub collected_bytes: usize,
+    pub reported: Reported,
     waiting_since_ms: Option<u64>,
-    timer: Option<Timer>,
+    pub timer: Option<Timer>,
 }
 
 impl Standalone {
@@ -91,8 +106,12 @@ impl Standalone {
     pub fn note_write(&mut self, engine: &Engine) {
         let (stream, last) = (&engine.feeds.replication_stream, &mut self.last_write);
         let id_changes = Some(engine.replication.id_changes.load(Ordering::Acquire));
-        // Without a stream, each later replica gets the write in its full sync.
-        if stream.accepts_effects() && last.id_changes != id_changes {
+        if last.id_changes != id_changes {
+            // Each later replica gets the write in its full sync. The stream of a move ends without a trace.
+            if !stream.accepts_effects() || !engine.cluster.topology().is_some_and(|topology| topology.has_replica()) {
+                last.offset = 0;
+                return;
+            }
             (last.id, last.id_changes) = (engine.replication.ids.lock().current().into(), id_changes);
         }
         last.offset = stream.end();
@@ -113,8 +132,7 @@ impl Standalone {
     /// Returns true if a request has waited too long for a primary. Otherwise wakes the task at this time.
     pub fn is_overdue(&mut self, cx: &mut Context<'_>, worker: &Worker) -> bool {
         let now_ms = clock::steady_ms();
-        let limit_ms = (worker.config().cluster_node_timeout as u64).saturating_add(ELECTION_MS);
-        let deadline_ms = self.waiting_since_ms.get_or_insert(now_ms).saturating_add(limit_ms);
+        let deadline_ms = self.waiting_since_ms.get_or_insert(now_ms).saturating_add(wait_limit_ms(worker));
         wake_at(&mut self.timer, cx, Some(deadline_ms), now_ms);
         now_ms >= deadline_ms
     }
@@ -125,6 +143,11 @@ impl Standalone {
         let waited_ms = now_ms.saturating_sub(*self.waiting_since_ms.get_or_insert(now_ms));
         now_ms + (waited_ms / 4).clamp(*RETRY_MS.start(), *RETRY_MS.end())
     }
+}
+
+/// Returns the time for which a request waits for a primary.
+pub(super) fn wait_limit_ms(worker: &Worker) -> u64 {
+    (worker.config().cluster_node_timeout as u64).saturating_add(ELECTION_MS)
 }
 
 impl Connection {
@@ -150,18 +173,39 @@ impl Connection {
     /// Called before each request. No output is held or deferred.
     #[inline]
     pub(super) fn find_primary(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<Place> {
+        if self.session.is_routed {
+            return self.route(cx, shared);
+        } else if self.session.is_shard_session() {
+            return self.check_shard_session(&shared.executor.worker.engine);
+        }
+        if let Some(since_ms) = self.standalone().waiting_since_ms
+            && self.standalone().forwarded.as_ref().is_none_or(|forwarded| !forwarded.is_connected())
+            && self.has_given_up(since_ms)
+        {
+            return self.close_for_failover("it has stopped waiting for a primary");
+        }
         let (is_served, standalone) = (shared.executor.worker.engine.serves_standalone_clients(), self.standalone());
         if standalone.forwarded.is_some() {
             return self.forward(cx, shared);
         }
-        let has_foreign_write = standalone.last_write.id_changes.is_none() && !standalone.last_write.id.is_empty();
-        if !is_served || has_foreign_write || !standalone.repeated.is_empty() {
+        if !is_served || standalone.last_write.is_foreign() || !standalone.repeated.is_empty() {
             return self.follow_primary(cx, shared, is_served);
         }
         standalone.first_state = None;
         standalone.end_wait();
         self.report_progress();
         Poll::Ready(Place::Here)
+    }
+
+    /// Returns true if the client has closed its connection during a long wait. It may have sent its request to another
+    /// server since, so a late run could overwrite newer data.
+    #[cold]
+    pub(super) fn has_given_up(&self, waiting_since_ms: u64) -> bool {
+        let is_closed = || match self.socket.remote() {
+            Some(remote) => remote.has_input_ended(),
+            None => tcp::peer_status(self.handle.file_descriptor) == PeerStatus::Closed,
+        };
+        clock::steady_ms() > waiting_since_ms + LONG_WAIT_MS && is_closed()
     }
 
     #[cold]
@@ -171,15 +215,12 @@ impl Connection {
         if self.session.blocked_on.is_some() {
             return Poll::Ready(Place::Here);
         }
-        if !worker.engine.cluster.has_all_slots() || !self.standalone().repeated.is_empty() {
+        if worker.engine.cluster.is_routed() {
+            return self.begin_routing(&worker.engine);
+        } else if !worker.engine.cluster.has_all_slots() || !self.standalone().repeated.is_empty() {
             return self.leave(&worker.engine);
-        }
-        if is_served {
-            let LastWrite { id, offset, .. } = std::mem::take(&mut self.standalone().last_write);
-            if worker.engine.stream_history().end_of(&String::from_utf8_lossy(&id)) < Some(offset) {
-                return self.close_for_failover("the new primary lacks one of its writes");
-            }
-            return Poll::Ready(Place::Changed);
+        } else if is_served {
+            return self.check_last_write(&worker.engine);
         }
         (self.delay, self.delayed_input) = (None, None);
         self.handle.set_flag(flag::BLOCKED, false);
@@ -192,6 +233,25 @@ impl Connection {
             wake_at(&mut standalone.timer, cx, Some(retry_ms), clock::steady_ms());
         }
         Poll::Pending
+    }
+
+    /// Closes the connection if this node lacks the last write of its client.
+    pub(super) fn check_last_write(&mut self, engine: &Engine) -> Poll<Place> {
+        let LastWrite { id, offset, .. } = std::mem::take(&mut self.standalone().last_write);
+        if engine.stream_history().end_of(&String::from_utf8_lossy(&id)) < Some(offset) {
+            return self.close_for_failover("the new primary lacks one of its writes");
+        }
+        Poll::Ready(Place::Changed)
+    }
+
+    /// Lets the next request begin again, after a blocked command that another node must run.
+    pub(super) fn restart_input(&mut self) {
+        let repeated = std::mem::take(&mut self.standalone().repeated);
+        self.input.splice(..0, repeated);
+        (self.needed, self.argument_at, self.partial_request) = (0, 0, PartialRequest::default());
+        (self.delay, self.delayed_input, self.has_deferred_requests) = (None, None, false);
+        (self.session.slot_reservation, self.session.steps, self.session.reply_wait) = (None, None, None);
+        self.handle.set_flag(flag::BLOCKED, false);
     }
 
     pub(super) fn has_request(&self, cx: &mut Context<'_>) -> bool {
@@ -218,7 +278,7 @@ impl Connection {
     }
 
     /// Ends the session on this node.
-    fn leave(&mut self, engine: &Engine) -> Poll<Place> {
+    pub(super) fn leave(&mut self, engine: &Engine) -> Poll<Place> {
         if !session_state::is_portable(&self.session) {
             return self.close_for_failover("it would miss messages of the new primary");
         }
@@ -231,11 +291,7 @@ impl Connection {
             state
         });
         session_state::release(&mut self.session, engine);
-        let repeated = std::mem::take(&mut self.standalone().repeated);
-        self.input.splice(..0, repeated);
-        (self.needed, self.argument_at, self.partial_request) = (0, 0, PartialRequest::default());
-        (self.delay, self.delayed_input, self.has_deferred_requests) = (None, None, false);
-        self.handle.set_flag(flag::BLOCKED, false);
+        self.restart_input();
         let Some(remote) = self.socket.remote() else {
             self.handle.set_flag(flag::FORWARDED, true);
             self.standalone().forwarded = Some(Box::new(Forwarded::new(state)));
@@ -257,12 +313,13 @@ impl Connection {
     #[inline]
     pub(super) fn report_progress(&mut self) {
         if self.socket.remote().is_some() {
-            self.send_progress();
+            if self.session.is_shard_session() { self.report_to_router() } else { self.send_progress() }
         }
     }
 
     fn send_progress(&mut self) {
         let is_settled = self.can_write()
+            && !self.session.is_routed
             && self.session.blocked_on.is_none()
             && self.session.transaction.is_none()
             && self.session.close_mode == CloseMode::KeepOpen

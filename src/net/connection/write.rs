@@ -177,6 +177,7 @@ impl Connection {
         let held_bytes = self.held.as_ref().map_or(0, |held| held.bytes.capacity());
         // The output of a replica belongs to the buffers of the replicas.
         let bytes = if self.replica_sender.is_some() { 0 } else { self.unsent.capacity() + held_bytes };
+        let bytes = bytes + self.standalone.as_ref().map_or(0, |standalone| standalone.collected_bytes);
         let budget = &worker.engine.memory.budget;
         if bytes > 0 && (self.session.subscriptions().is_some() || self.session.is_monitor) {
             self.waiting_replies.set_within_room(budget, bytes as u64);

@@ -32,6 +32,8 @@ pub struct Opening<'f> {
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub has_tls: bool,
+    /// For a shard session, the id of its client. Otherwise 0.
+    pub routed_id: u64,
     /// The replication id and the offset after the last write of the client. The id is empty if there is none.
     pub last_write: (&'f [u8], u64),
     /// See `execution::session_state`.
@@ -47,9 +49,11 @@ pub struct Progress<'f> {
     pub status: SessionStatus,
     /// As in [`Opening`], but an empty id means that the id is unchanged.
     pub last_write: (&'f [u8], u64),
-    /// Empty if it is unchanged.
+    /// Empty if it is unchanged. A shard session has no state of its own. When it leaves, it can name the next node here:
+    /// its id, and a question mark if the router must say ASKING.
     pub state: &'f [u8],
-    /// Only with [`SessionStatus::Left`]: requests that come before the input that the forwarder keeps.
+    /// Only with [`SessionStatus::Left`]: requests that come before the input that the forwarder keeps. For a shard
+    /// session, the form in which its blocked command must run again.
     pub unrun: &'f [u8],
 }
 
@@ -61,6 +65,8 @@ pub enum SessionStatus {
     Settled,
     /// Like `Settled`, and this node runs no further request of the channel.
     Left,
+    /// The client must be closed without its remaining output.
+    Killed,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -72,9 +78,10 @@ impl<'f> Frame<'f> {
         let start = out.len();
         out.extend_from_slice(&[0; HEAD_BYTES]);
         let kind = match self {
-            Frame::Open(Opening { peer, local, has_tls, last_write, state }) => {
+            Frame::Open(Opening { peer, local, has_tls, routed_id, last_write, state }) => {
                 [peer, local].iter().for_each(|address| put_text(out, address.to_string().as_bytes()));
                 out.push(u8::from(*has_tls));
+                out.extend_from_slice(&routed_id.to_le_bytes());
                 put_write(out, *last_write);
                 out.extend_from_slice(state);
                 0
@@ -122,7 +129,8 @@ impl<'f> Frame<'f> {
         Some(match kind {
             0 => {
                 let (peer, local, has_tls) = (body.address()?, body.address()?, body.array()? == [1]);
-                Frame::Open(Opening { peer, local, has_tls, last_write: (body.text()?, body.number()?), state: body.0 })
+                let (routed_id, last_write) = (body.number()?, (body.text()?, body.number()?));
+                Frame::Open(Opening { peer, local, has_tls, routed_id, last_write, state: body.0 })
             }
             1 => Frame::Data(body.0),
             2 => Frame::EndOfInput,
@@ -130,8 +138,8 @@ impl<'f> Frame<'f> {
             4 => Frame::Credit(body.number()?),
             5 => {
                 let (read_bytes, run_bytes, [status]) = (body.number()?, body.number()?, body.array()?);
-                let status =
-                    *[SessionStatus::Busy, SessionStatus::Settled, SessionStatus::Left].get(usize::from(status))?;
+                let status = *[SessionStatus::Busy, SessionStatus::Settled, SessionStatus::Left, SessionStatus::Killed]
+                    .get(usize::from(status))?;
                 let (last_write, state) = ((body.text()?, body.number()?), body.text()?);
                 Frame::Progress(Progress { read_bytes, run_bytes, status, last_write, state, unrun: body.0 })
             }
@@ -190,7 +198,7 @@ mod tests {
             ((id, rng.next_u64()), [SessionStatus::Busy, SessionStatus::Left][rng.below(2) as usize]);
         let [peer, local] = ["10.0.0.1:5", "[::1]:6379"].map(|address| address.parse().unwrap());
         match rng.below(7) {
-            0 => Frame::Open(Opening { peer, local, has_tls: rng.below(2) == 0, last_write, state }),
+            0 => Frame::Open(Opening { peer, local, has_tls: rng.below(2) == 0, routed_id: 7, last_write, state }),
             1 => Frame::Data(state),
             2 => Frame::EndOfInput,
             3 => Frame::Close,

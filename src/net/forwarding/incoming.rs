@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 
 use super::WINDOW_BYTES;
-use super::frame::{Frame, InvalidFrame, Opening};
+use super::frame::{Frame, InvalidFrame, Opening, Progress, SessionStatus};
 use crate::base::clock;
 use crate::engine::Worker;
 use crate::engine::clients::mailbox::SocketWriter;
@@ -85,14 +85,21 @@ impl IncomingLink {
         let state = Mutex::new(ChannelState { credit_bytes: WINDOW_BYTES, ..ChannelState::default() });
         let (socket, engine) = (Arc::new(RemoteSocket { id, output: self.output.clone(), state }), &worker.engine);
         self.channels.insert(id, socket.clone());
-        if !listener::reserve_client(engine, None) {
+        // A routed client counts only on its own node.
+        let is_shard_session = opening.routed_id != 0;
+        if !is_shard_session && !listener::reserve_client(engine, None) {
             socket.send(&Frame::Data(MAX_CLIENTS_ERROR));
             return socket.close();
         }
-        engine.statistics.totals.connections_received.add(1);
+        engine.statistics.totals.connections_received.add(u64::from(!is_shard_session));
         let peer = Peer::Tcp { peer: opening.peer, local: opening.local };
-        let handle = Arc::new(ClientHandle::new(engine.clients.next_id(), peer, -1, worker.index, self.heard_ms));
+        let mut handle = ClientHandle::new(engine.clients.next_id(), peer, -1, worker.index, self.heard_ms);
         handle.set_flag(flag::STANDALONE | if opening.has_tls { flag::TLS } else { 0 }, true);
+        if is_shard_session {
+            handle.shown_id = opening.routed_id;
+            handle.set_flag(flag::SHARD_SESSION, true);
+        }
+        let handle = Arc::new(handle);
         engine.clients.add(handle.clone());
         worker::spawn_remote(socket, handle, opening);
     }
@@ -152,6 +159,22 @@ impl RemoteSocket {
     /// Afterwards each write fails. Reads return the bytes that have arrived, and then the end of the input.
     pub fn reset(&self) {
         self.change(|state| (state.has_ended, state.is_reset) = (true, true));
+    }
+
+    pub fn has_input_ended(&self) -> bool {
+        self.state.lock().has_ended
+    }
+
+    pub fn announce_kill(&self) {
+        let (status, last_write) = (SessionStatus::Killed, (&[][..], 0));
+        self.send(&Frame::Progress(Progress {
+            read_bytes: 0,
+            run_bytes: 0,
+            status,
+            last_write,
+            state: &[],
+            unrun: &[],
+        }));
     }
 
     pub fn close(&self) {

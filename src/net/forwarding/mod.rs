@@ -13,6 +13,8 @@
 //! The forwarder keeps the input until the primary reports that it has run. With this report, it gets the state of the
 //! session. So it can open the channel again on the next primary.
 //!
+//! With several shards, a client has a channel to each shard that it uses. See `net/routing`.
+//!
 //! Each side may send [`WINDOW_BYTES`] on a channel that the other side has not used yet. So a slow client never stops
 //! its link, and needs bounded memory.
 
@@ -23,7 +25,7 @@ mod outgoing;
 pub use frame::{Frame, Opening, Progress, SessionStatus};
 pub(super) use incoming::IncomingLink;
 pub use incoming::RemoteSocket;
-pub use outgoing::{Channel, ChannelEnd, OutgoingLinks};
+pub use outgoing::{Channel, ChannelEnd, LinkPurpose, OutgoingLinks};
 
 pub const WINDOW_BYTES: usize = 256 << 10;
 /// A side reports the bytes that it has used when they reach this number.

@@ -1,7 +1,7 @@
 //! The side of the forwarder: the links of one worker to other nodes. Only this worker uses them.
 //!
-//! A link takes requests only while its node is the primary, and answers pings. Other requests wait in their
-//! connections. So they certainly have not run if the link is lost.
+//! A link takes requests only while its node answers pings. Other requests wait in their connections. So they certainly
+//! have not run if the link is lost. The link of a worker to its own node needs no socket.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, HashMap};
@@ -13,20 +13,23 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::READ_BYTES;
-use super::frame::{Frame, Progress, SessionStatus};
+use super::frame::{Frame, InvalidFrame, Progress, SessionStatus};
+use super::{IncomingLink, READ_BYTES};
 use crate::base::clock;
-use crate::cluster::NodeId;
 use crate::cluster::topology::{Primary, TopologyNode};
+use crate::cluster::{NodeId, Topology};
 use crate::engine::Engine;
 use crate::net::client::Fault;
 use crate::net::links::peer;
 use crate::net::socket::{AcceptedSocket, ClientSocket};
+use crate::net::worker::with_executor;
 use crate::resp::{Reply, ReplyLimits};
 
 const PING_PERIOD: Duration = Duration::from_millis(100);
 /// A link takes no requests if a ping has no answer for this time.
 const SILENT_MS: u64 = 150;
+/// After this time without an answer, a request for all nodes leaves the node out.
+const UNRESPONSIVE_MS: u64 = 1000;
 /// Time that a replaced primary gets to return the requests that it has not run, if it is silent.
 const RETURN_MS: u64 = 1000;
 /// The same if it answers. It must first send the earlier replies, and a client can be slow.
@@ -40,10 +43,20 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Number of reads after which the connections of the worker run.
 const READS_PER_POLL_MAX: usize = 4;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LinkPurpose {
+    /// All requests of the clients. The link takes them only while its node is the primary.
+    Forwarding,
+    /// Shard sessions.
+    Routing,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelEnd {
     /// The primary has closed the connection of the client.
     Closed,
+    /// See [`SessionStatus::Killed`].
+    Killed,
     /// See [`SessionStatus::Left`].
     Left,
     /// The requests that were sent may have run.
@@ -79,6 +92,8 @@ impl Received {
         }
         if progress.status == SessionStatus::Left {
             (self.unrun, self.end) = (progress.unrun.to_vec(), Some(ChannelEnd::Left));
+        } else if progress.status == SessionStatus::Killed {
+            self.end = Some(ChannelEnd::Killed);
         }
     }
 }
@@ -91,6 +106,7 @@ struct Inbox {
 #[derive(Default)]
 struct Link {
     takes_requests: bool,
+    is_unresponsive: bool,
     has_ended: bool,
     output: Vec<u8>,
     /// Wakes the task of the link.
@@ -107,10 +123,26 @@ impl Link {
         }
     }
 
-    fn set_takes_requests(&mut self, takes_requests: bool) {
-        if !std::mem::replace(&mut self.takes_requests, takes_requests) && takes_requests {
+    fn set_state(&mut self, takes_requests: bool, is_unresponsive: bool) {
+        if takes_requests && !self.takes_requests || is_unresponsive && !self.is_unresponsive {
             self.inboxes.values().for_each(|inbox| inbox.waker.wake_by_ref());
         }
+        (self.takes_requests, self.is_unresponsive) = (takes_requests, is_unresponsive);
+    }
+
+    /// Handles the complete frames in `input`, and removes them.
+    fn receive_all(&self, input: &mut Vec<u8>) -> Result<(), InvalidFrame> {
+        let mut rest = &input[..];
+        while let Some((id, frame)) = Frame::read(&mut rest)? {
+            if frame != Frame::Ping {
+                self.receive(id, frame);
+            }
+        }
+        input.drain(..input.len() - rest.len());
+        if input.is_empty() {
+            input.shrink_to(8 * READ_BYTES);
+        }
+        Ok(())
     }
 
     fn receive(&self, id: u64, frame: Frame<'_>) {
@@ -124,7 +156,7 @@ impl Link {
             }
             Frame::Progress(progress) => received.read_progress(progress),
             Frame::Close | Frame::Open(_) | Frame::EndOfInput | Frame::Credit(_) | Frame::Ping => {
-                received.end = Some(ChannelEnd::Closed);
+                received.end.get_or_insert(ChannelEnd::Closed);
             }
         }
         inbox.waker.wake_by_ref();
@@ -150,6 +182,10 @@ pub struct Channel {
 impl Channel {
     pub fn takes_requests(&self) -> bool {
         self.link.borrow().takes_requests
+    }
+
+    pub fn is_unresponsive(&self) -> bool {
+        self.link.borrow().is_unresponsive
     }
 
     /// Returns true after the first frame, which must be [`Frame::Open`].
@@ -178,16 +214,22 @@ impl Drop for Channel {
 }
 
 #[derive(Default)]
-pub struct OutgoingLinks(BTreeMap<NodeId, Weak<RefCell<Link>>>);
+pub struct OutgoingLinks(BTreeMap<(NodeId, LinkPurpose), Weak<RefCell<Link>>>);
 
 impl OutgoingLinks {
     /// Returns a new channel to a node. `waker` is woken by each frame, and when the link begins to take requests.
-    pub fn channel(&mut self, engine: &Arc<Engine>, node: NodeId, waker: &Waker) -> Channel {
-        self.0.retain(|_, link| link.upgrade().is_some_and(|link| !link.borrow().has_ended));
-        let link = self.0.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let link = Rc::default();
-            self.0.insert(node, Rc::downgrade(&link));
-            tokio::task::spawn_local(LinkTask { engine: engine.clone(), node, link: link.clone() }.run());
+    pub fn channel(&mut self, engine: &Arc<Engine>, node: NodeId, purpose: LinkPurpose, waker: &Waker) -> Channel {
+        let is_running = |link: &Rc<RefCell<Link>>| !link.borrow().has_ended;
+        let link = self.0.get(&(node, purpose)).and_then(Weak::upgrade).filter(is_running).unwrap_or_else(|| {
+            self.0.retain(|_, link| link.strong_count() > 0);
+            let is_local = engine.cluster.topology().is_some_and(|it| it.index_of(node) == Some(it.myself()));
+            let link = Rc::new(RefCell::new(Link { takes_requests: is_local, ..Link::default() }));
+            self.0.insert((node, purpose), Rc::downgrade(&link));
+            let task = LinkTask { engine: engine.clone(), node, purpose, link: link.clone() };
+            match is_local {
+                true => tokio::task::spawn_local(task.run_local()),
+                false => tokio::task::spawn_local(task.run()),
+            };
             link
         });
         let inbox = Rc::new(Inbox { received: RefCell::default(), waker: waker.clone() });
@@ -203,6 +245,7 @@ impl OutgoingLinks {
 struct LinkTask {
     engine: Arc<Engine>,
     node: NodeId,
+    purpose: LinkPurpose,
     link: Rc<RefCell<Link>>,
 }
 
@@ -222,35 +265,51 @@ struct Transfer {
 }
 
 impl LinkTask {
+    /// Passes the frames to and from the other side of the link, which is in the same thread.
+    async fn run_local(self) {
+        let (mut incoming, mut frames) = (IncomingLink::new(), Vec::new());
+        poll_fn(|cx| {
+            let mut link = self.link.borrow_mut();
+            link.waker.get_or_insert_with(|| cx.waker().clone());
+            with_executor(|executor| incoming.receive(&mut link.output, &executor.worker));
+            link.output.shrink_to(4 * READ_BYTES);
+            incoming.take_output(&mut frames, Some(cx.waker()));
+            link.receive_all(&mut frames).expect("this server has written the frames");
+            Poll::Pending
+        })
+        .await
+    }
+
     async fn run(self) {
         let connected = tokio::select! {
             transfer = self.connect() => transfer,
-            () = self.wait_for_other_primary() => None,
+            () = self.wait_while_wanted() => None,
         };
         let Some(mut transfer) = connected else { return };
-        let (mut ticks, mut used_ms, mut primary_ms) = (interval(PING_PERIOD), clock::steady_ms(), clock::steady_ms());
+        let (mut ticks, mut used_ms, mut wanted_ms) = (interval(PING_PERIOD), clock::steady_ms(), clock::steady_ms());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let change = self.engine.cluster.topology_changed.notified();
             let (Some(topology), now_ms) = (self.engine.cluster.topology(), clock::steady_ms()) else { return };
-            let is_primary = matches!(topology.primary(), Primary::Other(node) if node.id == self.node);
-            let is_silent = transfer.pinged_ms.is_some_and(|pinged_ms| now_ms > pinged_ms + SILENT_MS);
+            let is_wanted = self.wanted_node(&topology).is_some();
+            let silent_ms = transfer.pinged_ms.map_or(0, |pinged_ms| now_ms.saturating_sub(pinged_ms));
+            let is_silent = silent_ms > SILENT_MS;
             let is_used = !self.link.borrow().inboxes.is_empty();
-            if is_primary {
-                primary_ms = now_ms;
+            if is_wanted {
+                wanted_ms = now_ms;
             }
             if is_used {
                 used_ms = now_ms;
             }
-            let is_down = !topology.is_ok || topology.node(self.node).is_none_or(|node| node.is_failed);
+            let is_down = !topology.is_ok && self.purpose == LinkPurpose::Forwarding
+                || topology.node(self.node).is_none_or(|node| node.is_failed);
             let dead_ms = DEAD_MS_MIN.max((self.engine.config.load().cluster_node_timeout as u64).saturating_mul(2));
-            let is_dead = transfer.pinged_ms.is_some_and(|pinged_ms| now_ms.saturating_sub(pinged_ms) > dead_ms);
             let return_ms = if is_silent { RETURN_MS } else { SLOW_RETURN_MS };
-            let is_over = !is_primary && (!is_used || now_ms > primary_ms + return_ms) || now_ms > used_ms + IDLE_MS;
-            if is_silent && is_down || is_dead || is_over {
+            let is_over = !is_wanted && (!is_used || now_ms > wanted_ms + return_ms) || now_ms > used_ms + IDLE_MS;
+            if is_silent && is_down || silent_ms > dead_ms || is_over {
                 return;
             }
-            self.link.borrow_mut().set_takes_requests(is_primary && !is_silent);
+            self.link.borrow_mut().set_state(is_wanted && !is_silent, silent_ms > UNRESPONSIVE_MS);
             tokio::select! {
                 biased;
                 is_open = poll_fn(|cx| self.poll_transfer(cx, &mut transfer, is_silent)) => if !is_open { return },
@@ -263,20 +322,24 @@ impl LinkTask {
         }
     }
 
-    fn primary(&self) -> Option<TopologyNode> {
-        match self.engine.cluster.topology()?.primary() {
-            Primary::Other(node) if node.id == self.node => Some(node.clone()),
+    /// Returns the node of the link, while clients need it.
+    fn wanted_node<'t>(&self, topology: &'t Topology) -> Option<&'t TopologyNode> {
+        match (self.purpose, topology.primary()) {
+            // A forwarded subscriber stays where it is, and this node routes its requests.
+            (LinkPurpose::Routing, _) | (_, Primary::Routed) => topology.node(self.node),
+            (_, Primary::Other(node)) if node.id == self.node => Some(node),
             _ => None,
         }
     }
 
-    async fn wait_for_other_primary(&self) {
-        loop {
-            let change = self.engine.cluster.topology_changed.notified();
-            if self.primary().is_none() {
-                return;
+    async fn wait_while_wanted(&self) {
+        let started_ms = clock::steady_ms();
+        while self.engine.cluster.topology().is_some_and(|topology| self.wanted_node(&topology).is_some()) {
+            self.link.borrow_mut().set_state(false, clock::steady_ms() > started_ms + UNRESPONSIVE_MS);
+            tokio::select! {
+                () = self.engine.cluster.topology_changed.notified() => {}
+                () = sleep(PING_PERIOD) => {}
             }
-            change.await;
         }
     }
 
@@ -284,13 +347,14 @@ impl LinkTask {
     async fn connect(&self) -> Option<Transfer> {
         let mut is_logged = false;
         loop {
-            let node = self.primary().filter(|_| !self.link.borrow().inboxes.is_empty())?;
+            let topology = self.engine.cluster.topology().filter(|_| !self.link.borrow().inboxes.is_empty())?;
+            let node = self.wanted_node(&topology)?;
             let port = node.peer_address.ports.port(self.engine.config.load().tls_replication);
             match self.open((&node.peer_address.ip, port)).await {
                 Ok(transfer) => return Some(transfer),
                 Err(fault) if peer::is_permanent(&fault) && !std::mem::replace(&mut is_logged, true) => {
                     let reason = peer::explain((&node.peer_address.ip, port), &fault);
-                    tracing::warn!("Requests cannot be forwarded to the primary {}. {reason}", node.id);
+                    tracing::warn!("Requests cannot be forwarded to the node {}. {reason}", node.id);
                 }
                 Err(_) => {}
             }
@@ -334,18 +398,8 @@ impl LinkTask {
                 return Poll::Ready(false);
             }
             *pinged_ms = None;
-            let mut rest = &input[..];
-            loop {
-                match Frame::read(&mut rest) {
-                    Ok(Some((_, Frame::Ping))) => {}
-                    Ok(Some((id, frame))) => link.receive(id, frame),
-                    Ok(None) => break,
-                    Err(_) => return Poll::Ready(false),
-                }
-            }
-            input.drain(..input.len() - rest.len());
-            if input.is_empty() {
-                input.shrink_to(8 * READ_BYTES);
+            if link.receive_all(input).is_err() {
+                return Poll::Ready(false);
             }
             if is_silent {
                 return Poll::Ready(true);

@@ -46,13 +46,16 @@ pub(in crate::net) async fn open(
         }
     }
     let has_other_login = !config.masterauth.is_empty() || !config.masteruser.is_empty();
-    if !engine.cluster.is_enabled() || has_other_login || config.requirepass.is_empty() {
+    let expects_password = !config.requirepass.is_empty() || !engine.users.default_user().allows_anonymous();
+    if !engine.cluster.is_enabled() || has_other_login || !expects_password {
         return Ok(connection);
     }
     let reply =
         connection.call(&["PING"], ReplyLimits::LINE).await.map_err(|error| ClientError::NotSent(error.into()))?;
     if reply.error().is_some_and(|text| text.starts_with("NOAUTH")) {
-        if !is_node(engine, to).await {
+        if config.requirepass.is_empty() {
+            return Err(ClientError::not_connected(io::Error::other("It wants a password, so set masterauth")));
+        } else if !is_node(engine, to).await {
             let reason = "It wants a password, but no node with its address answers on the cluster bus";
             return Err(ClientError::not_connected(io::Error::other(reason)));
         }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use crate::base::key_slot::SlotId;
 use crate::cluster::node::{Node, flag};
 use crate::cluster::ports::ClientPorts;
 use crate::cluster::{ClusterState, NodeId};
@@ -34,7 +35,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Returns `None` unless this node reaches a majority, and one primary has all slots. `own_ip` is the address that the
+    /// Returns `None` unless this node reaches a majority, and a primary has slots. `own_ip` is the address that the
     /// client has connected to.
     pub fn of(state: &ClusterState, config: &Config, own_ip: IpAddr, has_tls: bool) -> Option<Group> {
         let member = |node: &Node, ports: ClientPorts| {
@@ -58,7 +59,8 @@ impl Group {
             })
         };
         let nodes = || state.nodes().map(|(_, node)| node);
-        let primary = nodes().find(|node| node.has_slots()).filter(|_| state.shard_count() == 1)?;
+        // With several shards, any node would do. A rebalance moves the first slot last.
+        let primary = state.node(SlotId::all().find_map(|slot| state.owner(slot))?);
         let replicas = nodes().filter(|node| node.id != primary.id && node.shard_id == primary.shard_id);
         let others = nodes().filter(|node| !node.has(flag::MYSELF));
         state.is_majority(|_, node| state.is_reachable(node)).then_some(Group {

@@ -151,7 +151,7 @@ impl<'a> AtomicChange<'a> {
         engine.change_feeds(|_| {
             let sequence = tablespace.current().slot_log(SlotId::CATALOG).last_sequence;
             engine.keyspace.lock(SlotId::CATALOG).set_sequence(sequence);
-            engine.catalog.replace(self.old_catalog.clone());
+            engine.replace_catalog(self.old_catalog.clone());
             engine.indexes.follow_earlier_catalog();
         });
         self.end(loaded.map_err(io::Error::other))

@@ -38,6 +38,7 @@ use crate::replication::history::Loss;
 use crate::replication::loss_file::{LossFile, SavedWrites};
 use crate::replication::stream_parser::Reach;
 use crate::store::DbIndex;
+use crate::store::Placement;
 
 /// Limit for a file with changes from the log.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -102,22 +103,24 @@ impl DiscardedWrites<'_> {
 
     fn read_backlog(&mut self, engine: &Engine, offset: u64) -> Result<(), BacklogError> {
         let mut removals = engine.replication.unshared_writes.own_removals.finder_from(offset);
-        let visited = engine.visit_backlog(offset, |command| match reach_of(&self.lookup, command.arguments) {
-            Reach::Nothing | Reach::Server => {}
-            Reach::Multi => self.transaction = Transaction::Begun,
-            Reach::Exec => {
-                if std::mem::replace(&mut self.transaction, Transaction::Outside) == Transaction::Written {
-                    self.write(&[b"EXEC"]);
+        let visited = engine.visit_backlog(offset, |command| {
+            match reach_of(&self.lookup, Placement::ByName, command.arguments) {
+                Reach::Nothing | Reach::Server => {}
+                Reach::Multi => self.transaction = Transaction::Begun,
+                Reach::Exec => {
+                    if std::mem::replace(&mut self.transaction, Transaction::Outside) == Transaction::Written {
+                        self.write(&[b"EXEC"]);
+                    }
                 }
-            }
-            Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
-            Reach::Catalog if !command.arguments[0].eq_ignore_ascii_case(b"FUNCTION") => {
-                self.add(command.database, command.arguments);
-            }
-            Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
-            Reach::Everything | Reach::Catalog => {
-                self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
-                self.add(command.database, command.arguments);
+                Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
+                Reach::Catalog if !command.arguments[0].eq_ignore_ascii_case(b"FUNCTION") => {
+                    self.add(command.database, command.arguments);
+                }
+                Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
+                Reach::Everything | Reach::Catalog => {
+                    self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
+                    self.add(command.database, command.arguments);
+                }
             }
         });
         visited.map(drop)

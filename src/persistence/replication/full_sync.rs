@@ -30,6 +30,7 @@ use crate::persistence::{catalog, live_snapshot, log_snapshot, restore};
 use crate::rdb::RdbWriteOptions;
 use crate::replication::primary::SyncMethod;
 use crate::store::DbIndex;
+use crate::store::placement::Rules;
 use crate::types::features::Feature;
 
 /// Replicas are notified after this many new bytes.
@@ -92,8 +93,8 @@ fn write_rdb<'i>(
     full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
     let output = RdbOutput { file, full_syncs, full_sync, written_bytes: 0, reported_bytes: 0 };
-    let codes =
-        catalog_items.filter(|entry| if Definitions::is_stored_form(entry) { content.keys } else { content.functions });
+    let is_about_keys = |item: &[u8]| Definitions::is_stored_form(item) || Rules::is_stored_form(item);
+    let codes = catalog_items.filter(|item| if is_about_keys(item) { content.keys } else { content.functions });
     let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.peer) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;

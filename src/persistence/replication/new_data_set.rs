@@ -68,7 +68,7 @@ impl<'e> NewDataSet<'e> {
         std::io::copy(source, &mut std::io::sink())?;
         let catalog = catalog::compile_all(self.server, &header.catalog_items).map_err(SyncError::Invalid)?;
         bases.as_mut().map_or(Ok(()), |bases| bases.add_catalog(&catalog))?;
-        self.content.catalog.replace(Arc::new(catalog));
+        self.content.replace_catalog(Arc::new(catalog));
         bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
         self.log.as_ref().map_or(Ok(()), |log| log.start_journal())?;
         Ok(header)
@@ -105,7 +105,7 @@ impl<'e> NewDataSet<'e> {
                 server.keyspace.lock(id).set_sequence(sequence);
             }
             server.slots.accept_all(&server.keyspace);
-            server.catalog.replace(self.content.catalog.current());
+            server.replace_catalog(self.content.catalog.current());
             server.open_indexes();
             server.replication.has_linked_writes.store(false, Ordering::Relaxed);
             feeds.set_log(log.as_ref().map(|log| log.journal.clone() as _));

@@ -72,7 +72,9 @@ fn visit_missed(
     let mut parser = StreamParser::new(plan.branch_mark());
     let (mut reader, lookup) = (read_from_start(missed)?, CommandLookup::for_stream(&engine.config.load()));
     while let count @ 1.. = reader.fill_buf()?.len() {
-        parser.feed(reader.buffer(), |command| visit(command, reach_of(&lookup, command.arguments)))?;
+        parser.feed(reader.buffer(), |command| {
+            visit(command, reach_of(&lookup, engine.keyspace.placement(command.database), command.arguments))
+        })?;
         reader.consume(count);
     }
     Ok(parser.finish()?)
@@ -122,7 +124,11 @@ pub fn plan(engine: &Engine, branch: Branch) -> Option<RewindPlan> {
         (CommandLookup::for_stream(&engine.config.load()), DivergedSlots::default(), Ok(()));
     let start = engine.visit_backlog(branch.point.offset, |command| {
         if added.is_ok() {
-            added = diverged.add_discarded(&reach_of(&lookup, command.arguments));
+            added = diverged.add_discarded(&reach_of(
+                &lookup,
+                engine.keyspace.placement(command.database),
+                command.arguments,
+            ));
         }
     });
     let start = start.inspect_err(|error| tracing::info!("A rewind is impossible, because {error}.")).ok()?;
@@ -157,7 +163,7 @@ pub fn check_missed(engine: &Engine, plan: &RewindPlan, missed: &mut (impl Read 
 /// Does the step [`RewindStep::CheckCopy`].
 pub fn check_copy(engine: &Engine, plan: &RewindPlan, copy: &mut (impl Read + Seek)) -> Result<(), RewindError> {
     let lookup = CommandLookup::with_default_names();
-    visit_copy(copy, |db, arguments| match reach_of(&lookup, arguments) {
+    visit_copy(copy, |db, arguments| match reach_of(&lookup, engine.keyspace.placement(db), arguments) {
         Reach::Keys { slots, .. } if slots.iter().all(|slot| plan.copied.contains(*slot)) => check_database(engine, db),
         _ => Err(RewindError::WrongCopy),
     })

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::PersistenceService;
+use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::propagation::feeds::FullSyncStart;
@@ -14,7 +15,8 @@ use crate::log::disk::Disk;
 use crate::persistence::discarded_file::DiscardedFile;
 use crate::persistence::live_reader::{KeyEncoder, LiveReader};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
-use crate::resp::write_command;
+use crate::resp::{encode_command, write_command};
+use crate::store::placement::Rule;
 use crate::store::value_reader::Item;
 use crate::store::{DbIndex, EntryRef};
 use crate::types::rebuild::emit_rebuild_commands;
@@ -40,7 +42,7 @@ impl CommandEncoder {
 }
 
 impl KeyEncoder for CommandEncoder {
-    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+    fn keys(&self, _: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
         out.reserve(entries.iter().map(|entry| entry.memory_bytes() + COMMAND_OVERHEAD_BYTES).sum());
         let mut append = self.appender(db, out);
         entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
@@ -73,7 +75,11 @@ impl PersistenceService {
     ) -> io::Result<ReplicationCursor> {
         let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
         let reader = self.new_command_reader(slots);
-        let FullSyncStart { observer, cursor, .. } = engine.begin_full_sync(reader.clone());
+        let FullSyncStart { observer, cursor, catalog, .. } = engine.begin_full_sync(reader.clone());
+        for Rule { db, prefix, slot } in catalog.rules.all() {
+            let [db, slot] = [*db, slot.number()].map(|number| number.to_string().into_bytes());
+            write(&encode_command(&[&b"CLUSTER"[..], b"ADDRULE", &db, prefix, &slot]), 0, &cursor)?;
+        }
         let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
         reader.read(&engine.keyspace, &mut pacer, &mut |commands, key_count| write(commands, key_count, &cursor))?;
         drop(observer);

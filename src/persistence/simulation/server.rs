@@ -71,7 +71,7 @@ fn open_indexes(engine: &Arc<Engine>) {
     let lines = ["SCHEMA field0 TAG field1 TEXT field2 TAG", "ON JSON SCHEMA $..text TAG $.*.list[*] NUMERIC"];
     let mut catalog = Catalog::clone(&engine.catalog.current());
     catalog.indexes.apply(lines.map(index));
-    engine.catalog.replace(Arc::new(catalog));
+    engine.replace_catalog(Arc::new(catalog));
     engine.run_no_index_jobs();
     engine.open_indexes();
     engine.check_indexes();

@@ -17,6 +17,10 @@ pub fn uses_only_declared_keys(lookup: &CommandLookup, args: &Values<'_>) -> boo
     if uses_all_slots(lookup, args) || command.spec.needs_all_slots.is_some() || command.usually_follows_links() {
         return false;
     }
+    if command.selects_database() || command.names_databases() {
+        // In another database, a rule can give a key another slot.
+        return false;
+    }
     match command.key_positions {
         KeyPositions::None => true,
         KeyPositions::One(at) => args.get(usize::from(at)).is_only(KEY),

@@ -111,8 +111,7 @@ impl Download<'_> {
         let failed = |error| Failure::Permanent(ToolError::file(&path, error));
         let mut file = HashedFile::new(manifest::create_file(self.directory, &name).map_err(failed)?);
         let mut used = SlotSet::default();
-        let keeps = |key: &[u8]| {
-            let slot = SlotId::of_key(key);
+        let keeps = |slot: SlotId| {
             if slots.contains(slot) {
                 used.insert(slot);
             }

@@ -13,18 +13,20 @@ use super::staging::Staging;
 use super::target::{Abilities, KeySize};
 use super::unit::Unit;
 use crate::base::clock;
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::SLOT_COUNT;
 use crate::base::slot_set::SlotSet;
 use crate::rdb::convert::from_rdb_value;
+use crate::rdb::key_slots::placement_in;
 use crate::rdb::{SavedKey, libraries};
 use crate::resp::Reply;
 use crate::store::EntryRef;
+use crate::store::placement::Rules;
 use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::evictions::Evictions;
-use crate::tool::cluster::view;
 use crate::tool::cluster::write_error::WriteError;
+use crate::tool::cluster::{rules, view};
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 use crate::tool::progress::progress_bar;
@@ -49,6 +51,7 @@ struct Primary {
     address: String,
     client: Client,
     slots: SlotSet,
+    rules: Rules,
     abilities: Abilities,
     evictions: Evictions,
     pipeline: Pipeline,
@@ -91,8 +94,12 @@ pub fn run(
         status = ToolStatus::Incomplete;
     }
     let advice = if old_data == OldData::Keep { "Run the command again" } else { "To begin again, add --replace" };
-    let expired_count = write(&source, &mut primaries, old_data)
-        .map_err(|error| error.with_note(format!("The restore is incomplete. {advice}.")))?;
+    let incomplete = |error: ToolError| error.with_note(format!("The restore is incomplete. {advice}."));
+    prepare(&source, &mut primaries, old_data).map_err(incomplete)?;
+    if is_cluster && !source.placement_rules.is_empty() {
+        status = status.max(restore_rules(&source, &mut primaries, credentials).map_err(incomplete)?);
+    }
+    let expired_count = write(&source, &mut primaries).map_err(incomplete)?;
     for primary in &mut primaries {
         status = status.max(primary.evictions.print_new(&mut primary.client)?);
     }
@@ -153,7 +160,8 @@ fn connect(
         let clock_offset_ms = now_ms as i64 - clock::steady_ms() as i64;
         let (abilities, evictions) = (Abilities::read(&mut client, &info)?, Evictions::read(&mut client)?);
         let pipeline = Pipeline::default();
-        Ok(Primary { address, client, slots, abilities, evictions, pipeline, clock_offset_ms, has_all_keys })
+        let rules = if is_cluster { rules::read(&mut client)? } else { Rules::default() };
+        Ok(Primary { address, client, slots, rules, abilities, evictions, pipeline, clock_offset_ms, has_all_keys })
     };
     owners.into_iter().map(connect).collect()
 }
@@ -203,8 +211,8 @@ fn check_permissions(primaries: &mut [Primary], source: &Source) -> Result<(), T
         return Ok(());
     }
     let (owners, mut waiting) = (Owners::of(primaries), vec![Vec::new(); primaries.len()]);
-    source.for_each_key(|_, saved| {
-        let at = owners.of_key(saved.key);
+    source.for_each_key(|db, saved| {
+        let at = owners.of_key(db, saved.key);
         waiting[at].push(saved.key.to_vec());
         if waiting[at].len() < PROBES_PER_REQUEST {
             return Ok(());
@@ -263,14 +271,14 @@ fn check_commands(primaries: &[Primary], source: &Source, old_data: OldData) -> 
         return Ok(());
     }
     let owners = Owners::of(primaries);
-    source.for_each_key(|_, saved| {
-        let Primary { address, abilities, .. } = &primaries[owners.of_key(saved.key)];
+    source.for_each_key(|db, saved| {
+        let Primary { address, abilities, .. } = &primaries[owners.of_key(db, saved.key)];
         abilities.check_key(saved).map_err(|reason| format!("{address} {reason}").into())
     })
 }
 
-/// For each slot, the index of its primary.
-struct Owners(Vec<usize>);
+/// For each slot, the index of its primary. The rules give the keys their slots.
+struct Owners(Vec<usize>, Rules);
 
 impl Owners {
     fn of(primaries: &[Primary]) -> Owners {
@@ -278,25 +286,51 @@ impl Owners {
         for (at, primary) in primaries.iter().enumerate() {
             primary.slots.iter().for_each(|slot| owners[slot.index()] = at);
         }
-        Owners(owners)
+        Owners(owners, primaries.first().map(|primary| primary.rules.clone()).unwrap_or_default())
     }
 
-    fn of_key(&self, key: &[u8]) -> usize {
-        self.0[SlotId::of_key(key).index()]
+    fn of_key(&self, db: u64, key: &[u8]) -> usize {
+        self.0[placement_in(&self.1, db).slot(key).index()]
     }
 }
 
-/// Returns the number of keys that were left out because they had expired.
-fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Result<u64, ToolError> {
+fn prepare(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Result<(), ToolError> {
     // The functions come first. If a server refuses their code, all keys are still there.
     primaries.iter_mut().try_for_each(|primary| primary.restore_functions(source, old_data))?;
     if old_data == OldData::Replace {
         primaries.iter_mut().try_for_each(Primary::remove_keys)?;
     }
+    Ok(())
+}
+
+/// Adds the rules of the backup to a cluster. Prints those that it refuses.
+fn restore_rules(
+    source: &Source,
+    primaries: &mut [Primary],
+    credentials: &Credentials,
+) -> Result<ToolStatus, ToolError> {
+    let mut status = ToolStatus::Intact;
+    for (db, prefix) in &source.placement_rules {
+        match rules::add(&primaries[0].address, credentials, *db, prefix) {
+            Err(error) if error.code() == "ERR" => {
+                println!("A rule of keep-together for database {db} is left out. {error}");
+                status = ToolStatus::Incomplete;
+            }
+            added => drop(added?),
+        }
+    }
+    for primary in primaries {
+        primary.rules = rules::read(&mut primary.client)?;
+    }
+    Ok(status)
+}
+
+/// Returns the number of keys that were left out because they had expired.
+fn write(source: &Source, primaries: &mut [Primary]) -> Result<u64, ToolError> {
     let (owners, progress, mut expired_count) = (Owners::of(primaries), progress_bar("Restoring", source.key_count), 0);
     source.for_each_key(|db, saved| {
         progress.inc(1);
-        let primary = &mut primaries[owners.of_key(saved.key)];
+        let primary = &mut primaries[owners.of_key(db, saved.key)];
         let now_ms = || clock::steady_ms().saturating_add_signed(primary.clock_offset_ms);
         if saved.expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms()) {
             return primary.add_key(db, saved);
@@ -382,7 +416,7 @@ impl Primary {
         self.abilities.check_rules(entry.view(), size).map_err(|reason| format!("{} {reason}", self.address))?;
         if !self.abilities.prefers_transaction(entry.view(), size) {
             self.pipeline.finish(&mut self.client)?;
-            match Staging::begin(&mut self.client, &self.abilities, db, key) {
+            match Staging::begin(&mut self.client, &self.abilities, (db, placement_in(&self.rules, db)), key) {
                 Ok(staging) => {
                     entry.set_expiry(None);
                     return staging.write(entry.view(), expiry_ms);

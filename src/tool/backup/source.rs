@@ -17,10 +17,12 @@ use crate::base::slot_set::SlotSet;
 use crate::base::{clock, glob};
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
-use crate::persistence::catalog::load_index;
+use crate::persistence::catalog::{load_index, load_rules};
+use crate::rdb::key_slots::KeySlots;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
-use crate::store::ValueType;
+use crate::store::placement::Rules;
 use crate::store::series::series_of;
+use crate::store::{DbIndex, ValueType};
 use crate::tool::ToolStatus;
 use crate::tool::cluster::mark;
 use crate::tool::error::ToolError;
@@ -41,7 +43,7 @@ struct SourceFile {
 #[derive(Default)]
 pub(super) struct Source {
     files: Vec<SourceFile>,
-    /// If there are patterns, the source has only the matching keys, and neither functions nor indexes.
+    /// If there are patterns, the source has only the matching keys, and no functions, indexes or rules.
     patterns: Vec<OsString>,
     /// The patterns that match no key.
     pub unused_patterns: Vec<OsString>,
@@ -60,6 +62,8 @@ pub(super) struct Source {
     /// The highest version of each name wins, because a shard may have missed changes. Without versions, the first
     /// file wins.
     pub indexes: Definitions,
+    /// The database and the prefix of each rule that keeps keys together.
+    pub placement_rules: BTreeSet<(DbIndex, Vec<u8>)>,
     /// The names of the libraries whose code differs between the files. The first file wins.
     conflicts: Vec<String>,
     rules_in_sources: CrossSlotRules,
@@ -94,9 +98,9 @@ impl Source {
         let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
         let (keys_before, foreign_before, mut unused_count) = (self.key_count, self.foreign_key_count, 0);
         let mut indexes = Definitions::default();
-        let left_out_count = read_events(&mut input, file, |db, event| match event {
+        let left_out_count = read_events(&mut input, file, |slots, event| match event {
             RdbEvent::Key(saved) if self.has_key(saved.key) => {
-                let slot = SlotId::of_key(saved.key);
+                let (db, slot) = (slots.db, slots.slot(saved.key));
                 self.unused_patterns.retain(|pattern| !matches(pattern, saved.key));
                 self.key_count += 1;
                 self.foreign_key_count += u64::from(!file.slots.contains(slot));
@@ -110,7 +114,7 @@ impl Source {
                     if entry.view().has_type(ValueType::TimeSeries)
                         && saved.expiry_ms.is_none_or(|expiry_ms| expiry_ms > clock::unix_ms())
                     {
-                        self.note_rules(db, saved.key, series_of(entry.view()));
+                        self.note_rules(slots, saved.key, series_of(entry.view()));
                     }
                 }
                 Ok(())
@@ -121,6 +125,10 @@ impl Source {
             }
             RdbEvent::CatalogItem(_) if !self.patterns.is_empty() => Ok(()),
             RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => Ok(load_index(&mut indexes, entry)?),
+            RdbEvent::CatalogItem(entry) if Rules::is_stored_form(entry) => {
+                self.placement_rules.extend(load_rules(entry)?.all().iter().map(|rule| (rule.db, rule.prefix.clone())));
+                Ok(())
+            }
             RdbEvent::CatalogItem(code) => self.add_library(code),
             _ => Ok(()),
         })?;
@@ -137,8 +145,8 @@ impl Source {
         }
     }
 
-    fn note_rules(&mut self, db: u64, key: &[u8], series: &Series) {
-        let has_other_slot = |other: &&[u8]| SlotId::of_key(other) != SlotId::of_key(key);
+    fn note_rules(&mut self, slots: &KeySlots, key: &[u8], series: &Series) {
+        let (db, has_other_slot) = (slots.db, |other: &&[u8]| slots.slot(other) != slots.slot(key));
         for destination in series.rules().iter().map(Rule::destination).filter(has_other_slot) {
             self.rules_in_sources.insert((db, key.into(), destination.into()));
         }
@@ -204,10 +212,10 @@ impl Source {
         for &wants_own in passes {
             for file in &self.files {
                 let input = File::open(&file.path).map_err(|error| ToolError::file(&file.path, error))?;
-                read_events(input, file, |db, event| match event {
+                read_events(input, file, |slots, event| match event {
                     RdbEvent::Key(saved) if !self.has_key(saved.key) => Ok(()),
-                    RdbEvent::Key(saved) if file.slots.contains(SlotId::of_key(saved.key)) == wants_own => {
-                        visit(db, saved)
+                    RdbEvent::Key(saved) if file.slots.contains(slots.slot(saved.key)) == wants_own => {
+                        visit(slots.db, saved)
                     }
                     _ => Ok(()),
                 })?;
@@ -221,18 +229,20 @@ fn matches(pattern: &OsString, key: &[u8]) -> bool {
     glob::matches(pattern.as_encoded_bytes(), key, false)
 }
 
-/// Calls `visit` with each event of an RDB file, and the selected database. Leaves out the keys of unfinished atomic
+/// Calls `visit` with each event of an RDB file. Leaves out the keys of unfinished atomic
 /// imports, and returns their number. `cairn backup` has removed such keys already.
 fn read_events(
     input: impl Read,
     file: &SourceFile,
-    mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), ToolError>,
+    mut visit: impl FnMut(&KeySlots, RdbEvent<'_>) -> Result<(), ToolError>,
 ) -> Result<u64, ToolError> {
     let mut reader =
         RdbReader::new(input, RdbReadOptions::without_length_limit()).map_err(|error| error.to_string())?;
-    let (mut db, mut importing, mut left_out_count) = (0, SlotSet::default(), 0);
+    let (mut key_slots, mut importing, mut left_out_count) = (KeySlots::default(), SlotSet::default(), 0);
     loop {
-        match reader.next().map_err(|error| error.to_string())? {
+        let event = reader.next().map_err(|error| error.to_string())?;
+        key_slots.follow(&event);
+        match event {
             RdbEvent::End => return Ok(left_out_count),
             RdbEvent::SlotImport { slots, .. } => importing.extend(slots.iter()),
             RdbEvent::Aux { name, value } if name == CLUSTER_ASM_TASK => {
@@ -240,11 +250,10 @@ fn read_events(
                     importing.extend(slots.iter());
                 }
             }
-            RdbEvent::Key(saved) if file.part.is_none() && importing.contains(SlotId::of_key(saved.key)) => {
+            RdbEvent::Key(saved) if file.part.is_none() && importing.contains(key_slots.slot(saved.key)) => {
                 left_out_count += 1;
             }
-            RdbEvent::SelectDb(number) => db = number,
-            event => visit(db, event)?,
+            event => visit(&key_slots, event)?,
         }
     }
 }

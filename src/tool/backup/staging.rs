@@ -9,10 +9,10 @@
 use super::pipeline::{Retries, run_with_retries};
 use super::target::Abilities;
 use super::unit::{Unit, first_error};
-use crate::base::key_slot::SlotId;
 use crate::base::random;
 use crate::resp::Reply;
 use crate::store::EntryRef;
+use crate::store::Placement;
 use crate::tool::cluster::client::Client;
 use crate::tool::error::ToolError;
 
@@ -46,10 +46,15 @@ impl Presence {
 }
 
 /// Returns a random name in the slot of `key`. The added text has no braces, so it does not change the hash tag.
-fn staging_name(key: &[u8]) -> Vec<u8> {
-    let slot = SlotId::of_key(key);
-    let name = |number: u64| [key, format!(":cairn-restore:{number:x}").as_bytes()].concat();
-    (random::below(1 << 62)..).map(name).find(|name| SlotId::of_key(name) == slot).expect("each slot has names")
+fn staging_name(placement: Placement<'_>, key: &[u8]) -> Vec<u8> {
+    let slot = placement.slot(key);
+    // A longer name can match a rule that the key does not match.
+    let is_free = |separator: &u8| {
+        placement.slot_of_prefix(&[key, &[*separator], b"cairn-restore:"].concat()).is_none_or(|only| only == slot)
+    };
+    let separator = (b':'..=b'z').find(is_free).unwrap_or(b'~');
+    let name = |number: u64| [key, &[separator], format!("cairn-restore:{number:x}").as_bytes()].concat();
+    (random::below(1 << 62)..).map(name).find(|name| placement.slot(name) == slot).expect("each slot has names")
 }
 
 pub(super) struct Staging<'a> {
@@ -68,10 +73,10 @@ impl<'a> Staging<'a> {
     pub fn begin(
         client: &'a mut Client,
         abilities: &'a Abilities,
-        db: u64,
+        (db, placement): (u64, Placement<'_>),
         key: &'a [u8],
     ) -> Result<Staging<'a>, ToolError> {
-        let name = staging_name(key);
+        let name = staging_name(placement, key);
         run_with_retries(client, &[b"SELECT", db.to_string().as_bytes()])?;
         match run_with_retries(client, &[b"RENAME", &name, key]) {
             Err(error) if error.reply() != "ERR no such key" => Err(error),
@@ -163,11 +168,12 @@ impl<'a> Staging<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::key_slot::SlotId;
 
     #[test]
     fn a_staging_key_has_the_slot_and_the_prefix_of_its_key() {
         for key in ["", "a", "{a}b", "a{", "a{}b", "a}", "{}{a}", "}{"].map(str::as_bytes) {
-            let name = staging_name(key);
+            let name = staging_name(Placement::ByName, key);
             assert!(name.starts_with(key) && name != key && SlotId::of_key(&name) == SlotId::of_key(key));
         }
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, in_parallel};
 use super::handovers::{self, StuckHandover};
-use super::members::{NO_STANDALONE_PORT, ONE_SHARD};
+use super::members::NO_STANDALONE_PORT;
 use super::moves::stray_keys::StrayKeys;
 use super::view::{self, NodeReport, NodeView};
 use super::voters::{self, Voters};
@@ -168,9 +168,6 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, ToolError>], 
     }
     let answered = || nodes.iter().zip(reports).filter_map(|(node, own)| Some((node, own.as_ref().ok()?)));
     if answered().any(|(_, own)| own.has_standalone_port()) {
-        if nodes.iter().filter(|node| node.slot_count() > 0).count() > 1 {
-            report(format!("{ONE_SHARD}."), act("Remove the other shards with cairn cluster remove --drain."));
-        }
         for (node, _) in answered().filter(|(_, own)| !own.has_standalone_port() && !own.is_witness()) {
             report(format!("{} {NO_STANDALONE_PORT}.", node.address), act("Add the directive, and restart the node."));
         }

@@ -1,12 +1,13 @@
-//! Finds the settings and users that differ between the nodes of a cluster with `standalone-port`.
+//! Finds the settings, users and rules that differ between the nodes of a cluster with `standalone-port`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Credentials;
 use super::client::{Client, in_parallel};
 use super::view::{NodeView, REPORT_TIMEOUT};
+use super::{Credentials, rules};
 use crate::config::DIRECTIVES;
 use crate::resp::Reply;
+use crate::store::placement::Rule;
 use crate::tool::error::ToolError;
 
 /// These directives must be equal, too, but only a restart changes them.
@@ -16,6 +17,7 @@ const FIXED: [&str; 1] = ["cluster-databases"];
 pub(super) enum Subject {
     Directive(&'static str),
     User(String),
+    Rule(Rule),
 }
 
 pub(super) struct Difference {
@@ -29,6 +31,7 @@ impl Difference {
         let sides: Vec<String> = self.sides.iter().map(|addresses| addresses.join(" and ")).collect();
         match &self.subject {
             Subject::Directive(name) => format!("The directive {name} differs between {}.", sides.join(", versus ")),
+            Subject::Rule(rule) => format!("The rule for {rule} differs between {}.", sides.join(", versus ")),
             Subject::User(name) => format!("The user {name} differs between {}.", sides.join(", versus ")),
         }
     }
@@ -37,6 +40,10 @@ impl Difference {
         match &self.subject {
             Subject::Directive(name) if FIXED.contains(name) => "Start all nodes with the same value.".into(),
             Subject::Directive(name) => format!("On a standalone-port: CONFIG SET {name} VALUE"),
+            Subject::Rule(Rule { db, prefix, .. }) => {
+                let (node, prefix) = (&self.sides[0][0], String::from_utf8_lossy(prefix).replace('\'', "'\\''"));
+                format!("cairn cluster keep-together {node} --db {db} --prefix '{prefix}'")
+            }
             Subject::User(name) => format!("On a standalone-port: ACL SETUSER {name} RULES, or ACL DELUSER {name}"),
         }
     }
@@ -50,8 +57,10 @@ fn read(address: &str, credentials: &Credentials) -> Result<(BTreeMap<Subject, S
     let settings = names.chain(FIXED).map(|name| (Subject::Directive(name), config.entry_text(name)));
     let user = |line: &str| Some((Subject::User(line.split(' ').nth(1)?.into()), line.to_owned()));
     let has_port = |name: &&str| !matches!(config.entry_text(name).as_str(), "" | "0");
+    let rules = rules::read(&mut client)?;
+    let rules = rules.all().iter().map(|rule| (Subject::Rule(rule.clone()), String::new()));
     Ok((
-        settings.chain(users.items().iter().filter_map(Reply::as_str).filter_map(user)).collect(),
+        settings.chain(users.items().iter().filter_map(Reply::as_str).filter_map(user)).chain(rules).collect(),
         ["standalone-port", "standalone-tls-port"].iter().any(has_port),
     ))
 }

@@ -244,7 +244,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, ToolError> {
     }
     let mut group_ports =
         missing.iter().filter_map(|port| plan.as_ref()?.group_ports_of(*port)).flat_map(|both| both.0);
-    if let Some(port) = group_ports.find(|port| is_in_use(*port)) {
+    if let Some(port) = group_ports.find(|port| *port != 0 && is_in_use(*port)) {
         return Err(format!("another program uses the port {port}. See --standalone-port and --sentinel-port").into());
     }
     if !missing.is_empty() {
@@ -367,14 +367,12 @@ fn wait_for_nodes(
     let group_ports: Vec<GroupPorts> = members.iter().filter_map(|port| GroupPorts::read(dir, *port)).collect();
     let usage = match group_ports.first() {
         None => format!("Use it:          redis-cli -c -p {first}{tls}\n"),
-        Some(GroupPorts([standalone, _])) => {
+        Some(GroupPorts([standalone, sentinel])) => {
             let [servers, sentinels] =
                 [0, 1].map(|at| group_ports.iter().map(|own| address(own.0[at])).collect::<Vec<_>>().join(" "));
-            format!(
-                "Use it:          redis-cli -p {standalone}{tls}\n\
-                 As one server:   any of {servers}\n\
-                 With Sentinel:   {sentinels}, with the name mymaster\n"
-            )
+            let sentinels = (*sentinel != 0).then(|| format!("With Sentinel:   {sentinels}, with the name mymaster\n"));
+            format!("Use it:          redis-cli -p {standalone}{tls}\nAs one server:   any of {servers}\n")
+                + &sentinels.unwrap_or_default()
         }
     };
     println!(

@@ -1,4 +1,4 @@
-//! The ports `standalone-port` and `sentinel-port` of a group on this machine. A file in the directory of each node keeps them.
+//! The ports `standalone-port` and `sentinel-port` of a cluster on this machine. A file in the directory of each node keeps them.
 
 use std::fs;
 use std::path::Path;
@@ -11,30 +11,30 @@ pub(super) const FILE: &str = "ports.conf";
 /// Distance of the default ports from `port`.
 const OFFSETS: [u16; 2] = [1000, 2000];
 
-/// The `standalone-port` and the `sentinel-port` of one node.
+/// The `standalone-port` and the `sentinel-port` of one node. The second one can be 0.
 #[derive(Clone, Copy)]
 pub(super) struct GroupPorts(pub [u16; 2]);
 
 impl GroupPorts {
-    /// Returns the ports of the first node of a new cluster, if it is a group.
+    /// Returns the ports of the first node of a new cluster, if it has such ports.
     pub fn choose(arguments: &UpArguments) -> Result<Option<GroupPorts>, ToolError> {
         let given = [arguments.standalone_port, arguments.sentinel_port];
         if given == [None, None] && (arguments.primaries > 1 || arguments.replicas < 2) {
             return Ok(None);
-        } else if arguments.primaries > 1 {
-            return Err("--standalone-port and --sentinel-port need --primaries 1".into());
         }
+        let last_distance = arguments.primaries * (arguments.replicas + 1) - 1;
         let first = |at: usize| {
-            let port = given[at].or_else(|| arguments.port.checked_add(OFFSETS[at]))?;
-            port.checked_add(arguments.replicas).map(|_| port)
+            let is_off = at == 1 && arguments.primaries > 1;
+            let port = given[at].or_else(|| if is_off { Some(0) } else { arguments.port.checked_add(OFFSETS[at]) })?;
+            port.checked_add(last_distance).map(|_| port)
         };
-        let (standalone, sentinel) = first(0).zip(first(1)).ok_or("there are not enough ports for the group")?;
+        let (standalone, sentinel) = first(0).zip(first(1)).ok_or("there are not enough ports for the nodes")?;
         Ok(Some(GroupPorts([standalone, sentinel])))
     }
 
     /// Returns the ports of the node that comes `distance` after this one.
     pub fn plus(self, distance: u16) -> GroupPorts {
-        GroupPorts(self.0.map(|port| port.saturating_add(distance)))
+        GroupPorts(self.0.map(|port| if port == 0 { 0 } else { port.saturating_add(distance) }))
     }
 
     /// Stores the ports for the node with this `port` of the cluster in `dir`.

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::leaving::keep_roles;
+use super::rebalance::{self, RebalanceArguments};
 use super::view::{self, NodeReport, NodeView};
 use super::voters::Voters;
-use super::{Credentials, NodeArguments, functions, mark, rebalance};
+use super::{Credentials, NodeArguments, functions, mark, rules};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
 
-pub(super) const ONE_SHARD: &str = "standalone-port serves only a cluster with one shard";
 /// Print this text after the name of a node.
-pub(super) const NO_STANDALONE_PORT: &str = "has no standalone-port. Each node of a group with data needs one";
+pub(super) const NO_STANDALONE_PORT: &str =
+    "has no standalone-port. Each node with data needs one, because other nodes have it";
 
 const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// Time for a new node to open its port.
@@ -65,27 +66,32 @@ pub fn add(
     node: &NodeArguments,
     new_node: &str,
     replica_of: Option<&str>,
-    must_rebalance: bool,
+    rebalance: Option<&RebalanceArguments>,
 ) -> Result<ToolStatus, ToolError> {
     let mut client = Client::to_node(node)?;
     let mut new = connect_to_new_node(new_node, &node.credentials)?;
     let mut members = view::read(&mut client)?;
     when_loaded(|| view::read(&mut new))?;
     let new_id = new.text(&["CLUSTER", "MYID"])?;
-    if must_rebalance && members.len() > 1 && members.iter().any(|member| member.id == new_id && member.has("master")) {
+    if let Some(arguments) = rebalance
+        && members.len() > 1
+        && members.iter().any(|member| member.id == new_id && member.has("master"))
+    {
         // The command runs again after an interrupt.
-        return rebalance_when_ready(node, &mut new);
+        return rebalance_when_ready(node, &mut new, arguments);
     }
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node, &node.credentials)?;
     let whole_id =
         replica_of.map(|id| view::find_by_id(&members, id)).transpose()?.flatten().map(|found| found.id.clone());
     let (own, of_member) = (NodeReport::read(&mut new)?, NodeReport::read(&mut client)?);
-    let is_group_replica = of_member.has_standalone_port() && !own.is_witness();
-    if is_group_replica && !own.has_standalone_port() {
+    let needs_port = of_member.has_standalone_port() && !own.is_witness();
+    if needs_port && !own.has_standalone_port() {
         return Err(format!("{new_node} {NO_STANDALONE_PORT}").into());
-    } else if is_group_replica && must_rebalance {
-        return Err(format!("{ONE_SHARD}. To add a replica, leave out --rebalance").into());
+    } else if rebalance.is_some_and(|arguments| !arguments.is_forced()) {
+        rules::check_growth(&of_member)?;
     }
+    let is_group = members.iter().filter(|member| member.slot_count() > 0).count() == 1;
+    let is_group_replica = needs_port && is_group && rebalance.is_none();
     let group_primary =
         members.iter().find(|member| is_group_replica && member.slot_count() > 0).map(|found| found.id.clone());
     let replica_of = whole_id.as_deref().or(replica_of).or(group_primary.as_deref());
@@ -126,9 +132,12 @@ pub fn add(
         Ok(reports.iter().flatten().all(|report| report.view.iter().any(is_known)))
     })
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
+    if replica_of.is_none() {
+        rules::copy(&mut client, &mut new)?;
+    }
     println!("{new_node} is part of the cluster, with the id {id}.");
-    if must_rebalance {
-        return rebalance_when_ready(node, &mut new);
+    if let Some(arguments) = rebalance {
+        return rebalance_when_ready(node, &mut new, arguments);
     }
     if replica_of.is_none() {
         let report = NodeReport::read(&mut new)?;
@@ -151,13 +160,17 @@ pub fn add(
     Ok(ToolStatus::Intact)
 }
 
-fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolStatus, ToolError> {
+fn rebalance_when_ready(
+    node: &NodeArguments,
+    new: &mut Client,
+    arguments: &RebalanceArguments,
+) -> Result<ToolStatus, ToolError> {
     wait("waiting until the new node serves clients", || {
         let (primaries, known) = (view::read_primaries(&node.node, &node.credentials)?, view::read(new)?);
         let knows_all = primaries.iter().all(|primary| known.iter().any(|node| node.id == primary.id));
         Ok(knows_all && view::is_cluster_up(new)?)
     })?;
-    rebalance::rebalance(node, &Default::default())
+    rebalance::rebalance(node, arguments)
 }
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,

@@ -21,6 +21,7 @@ mod moves;
 mod peer_addresses;
 mod plan;
 pub(crate) mod rebalance;
+pub(crate) mod rules;
 mod status;
 pub(crate) mod transfer;
 pub(crate) mod view;
@@ -64,7 +65,7 @@ enum ClusterCommand {
         dir: PathBuf,
     },
     /// Join running nodes to a cluster with the listed shards, or add the missing ones. It is safe to repeat
-    Create(layout::LayoutArguments),
+    Create(layout::CreateArguments),
     /// Remove all nodes that are not listed, after moving their slots to the others. It is safe to repeat
     Shrink(layout::ShrinkArguments),
     /// Move the data of a running Redis, Valkey or Cairn into a group, and let the group take over. It is safe to repeat
@@ -102,6 +103,13 @@ enum ClusterCommand {
         #[command(flatten)]
         arguments: rebalance::ReshardArguments,
     },
+    /// Keep all keys of a database, or those with a prefix, on one shard. It is safe to repeat
+    KeepTogether {
+        #[command(flatten)]
+        node: NodeArguments,
+        #[command(flatten)]
+        arguments: rules::RuleArguments,
+    },
     /// Complete the moves of slots that MIGRATE has left open. Do not run this while slots move
     FinishMoves {
         #[command(flatten)]
@@ -121,6 +129,9 @@ enum ClusterCommand {
         /// Give the new primary its share of the slots
         #[arg(long, conflicts_with = "replica_of")]
         rebalance: bool,
+        /// Give a group its second shard even if programs need a rule of keep-together
+        #[arg(long, requires = "rebalance")]
+        force: bool,
     },
     /// Remove a node. It must have no slots, unless --drain is given
     Remove {
@@ -151,10 +162,10 @@ pub struct UpArguments {
     /// Port of the first node. The others have the ports after it
     #[arg(long, default_value_t = 7001)]
     port: u16,
-    /// The standalone-port of the first node of a group. With at least two replicas, the default is --port plus 1000
+    /// The standalone-port of the first node. For a group with at least two replicas, the default is --port plus 1000
     #[arg(long, value_name = "PORT")]
     standalone_port: Option<u16>,
-    /// The sentinel-port of the first node of a group. With at least two replicas, the default is --port plus 2000
+    /// The sentinel-port of the first node. For a group, the default is --port plus 2000
     #[arg(long, value_name = "PORT")]
     sentinel_port: Option<u16>,
     /// Directory for the data of all nodes
@@ -171,11 +182,15 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, ToolError> {
         ClusterCommand::MoveIn(arguments) => move_in::run(arguments),
         ClusterCommand::Status { node, watch, json } => status::run(node, *watch, *json),
         ClusterCommand::Check { node, json } => check::run(node, *json),
+        ClusterCommand::KeepTogether { node, arguments } => rules::run(node, arguments),
         ClusterCommand::FinishMoves { node } => moves::finish(node),
         ClusterCommand::Rebalance { node, arguments } => rebalance::rebalance(node, arguments),
         ClusterCommand::Reshard { node, arguments } => rebalance::reshard(node, arguments),
-        ClusterCommand::Add { new_node, node, replica_of, rebalance } => {
-            members::add(node, new_node, replica_of.as_deref(), *rebalance)
+        ClusterCommand::Add { new_node, node, replica_of, rebalance, force } => {
+            let rebalance = rebalance.then(|| {
+                rebalance::RebalanceArguments::with_pace(transfer::Pace { force: *force, ..Default::default() })
+            });
+            members::add(node, new_node, replica_of.as_deref(), rebalance.as_ref())
         }
         ClusterCommand::Remove { id, node, drain: false } => members::remove(node, id),
         ClusterCommand::Remove { id, node, drain: true } => members::drain_and_remove(node, id),

@@ -70,8 +70,12 @@ pub struct RebalanceArguments {
 }
 
 impl RebalanceArguments {
-    pub(super) fn with_timeout(timeout: u32) -> RebalanceArguments {
-        RebalanceArguments { pace: Pace { timeout, ..Pace::default() }, ..RebalanceArguments::default() }
+    pub(super) fn with_pace(pace: Pace) -> RebalanceArguments {
+        RebalanceArguments { pace, ..RebalanceArguments::default() }
+    }
+
+    pub(super) fn is_forced(&self) -> bool {
+        self.pace.force
     }
 }
 

@@ -13,7 +13,7 @@ use super::evictions::Evictions;
 use super::interrupt::Interrupt;
 use super::moves::stray_keys::StrayKeys;
 use super::view::{NodeReport, NodeView, product};
-use super::{Credentials, moves, rebalance};
+use super::{Credentials, moves, rebalance, rules};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
@@ -45,11 +45,14 @@ pub struct Pace {
     /// Cancel an atomic move after this time without progress
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS)]
     pub(super) timeout: u32,
+    /// Give a group its second shard even if programs need a rule of keep-together
+    #[arg(long)]
+    pub(super) force: bool,
 }
 
 impl Default for Pace {
     fn default() -> Pace {
-        Pace { dry_run: false, max_rate: None, timeout: TIMEOUT_SECONDS }
+        Pace { dry_run: false, max_rate: None, timeout: TIMEOUT_SECONDS, force: false }
     }
 }
 
@@ -70,10 +73,17 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
         println!("No slot was moved.");
         return Ok(ToolStatus::Intact);
     }
+    let mut first_source = Client::connect(&transfers[0].source.address, credentials)?;
+    if !pace.force {
+        rules::check_growth(&NodeReport::read(&mut first_source)?)?;
+    }
     let mut targets = BTreeMap::new();
     for Transfer { target, .. } in transfers {
         if let Entry::Vacant(place) = targets.entry(&target.id) {
             let mut client = Client::connect(&target.address, credentials)?;
+            if target.slot_count() == 0 {
+                rules::copy(&mut first_source, &mut client)?;
+            }
             place.insert((Evictions::read(&mut client)?, client));
         }
     }
@@ -110,6 +120,7 @@ pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result
             format!("{} has keys of other shards. Use: cairn cluster rebalance", transfer.target.address).into()
         );
     }
+    rules::check_growth(&NodeReport::read(&mut from)?)?;
     require_working_replicas(&mut to, transfer.target)?;
     let evictions = Evictions::read(&mut to)?;
     let outcome = move_atomically(&mut from, transfer.target, &transfer.slots, &Interrupt::default(), TIMEOUT_SECONDS);

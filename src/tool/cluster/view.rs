@@ -248,9 +248,8 @@ pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result
     })
 }
 
-/// Returns what each working primary says about itself. Leaves out the nodes that must get no slots: a witness, and a
-/// node with a `standalone-port`. Fails if a slot is open, has two owners, or has an owner
-/// without an address.
+/// Returns what each working primary says about itself. Leaves out witnesses. Fails if a slot is open, has two owners, or
+/// has an owner without an address.
 pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, ToolError> {
     let mut known = read(&mut Client::connect(address, credentials)?)?;
     known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
@@ -261,7 +260,7 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
     let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
     for (known, report) in known.iter().zip(read_reports(&known, credentials)) {
         let report = report?;
-        if report.is_witness() || report.has_standalone_port() && known.slot_count() == 0 {
+        if report.is_witness() {
             continue;
         }
         let own = report.myself().filter(|own| own.id == known.id).cloned();

@@ -1,5 +1,5 @@
 # An application on Sidekiq. ../groups starts and explains it.   ruby sidekiq_jobs.rb worker|producer
-ENV["REDIS_URL"] = "redis://127.0.0.1:#{ENV.fetch("JOBS_PORT")}"
+ENV["REDIS_URL"] = "redis://127.0.0.1:#{ENV.fetch("JOBS_PORT")}/#{ENV.fetch("JOBS_DB")}"
 exec("sidekiq", "--require", __FILE__, "--concurrency", "2") if ARGV == ["worker"]
 require "sidekiq"
 

@@ -18,6 +18,7 @@ mod metadata;
 mod newer_peers;
 mod scripts;
 mod server_templates;
+mod shards;
 mod subscriber;
 mod templates;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::start_group;
-use crate::support::{Node, Protocol, Reply, check, encode_command, run_to_exit, start_cluster, wait_until};
+use crate::support::{Node, Protocol, Reply, check, encode_command, run_to_exit, wait_until};
 
 #[test]
 fn each_node_is_the_same_single_primary() {
@@ -49,10 +49,10 @@ fn clients_of_different_nodes_wake_each_other() {
     assert_eq!(worker.reply().items(), [Reply::bulk("second"), Reply::bulk("job")]);
     assert_eq!(subscriber.reply().items()[2], Reply::bulk("rpush"));
     assert_eq!(cache.reply().items()[1].items(), [Reply::bulk("page")]);
-    let id = worker.id();
-    assert_eq!(nodes[2].standalone().run(&format!("CLIENT KILL ID {id}")), Reply::Integer(1));
+    let (id, mut operator) = (worker.id(), nodes[2].standalone());
+    assert_eq!(operator.run(&format!("CLIENT KILL ID {id}")), Reply::Integer(1));
     wait_until("the connection closes", || worker.is_closed());
-    check(&mut nodes[2].standalone(), "CLIENT KILL TYPE normal => :2\nPING => +PONG");
+    check(&mut operator, "CLIENT KILL TYPE normal => :2\nPING => +PONG");
 }
 
 #[test]
@@ -83,6 +83,35 @@ fn a_client_that_has_left_takes_no_job() {
 }
 
 #[test]
+fn a_killed_client_is_closed_although_it_does_not_read() {
+    let nodes = start_group("ggg", &[]);
+    let (mut slow, mut operator) = (nodes[1].standalone(), nodes[0].standalone());
+    let id = slow.id();
+    check(&mut slow, "SETRANGE large 3000000 v");
+    slow.send(&encode_command(&["GET", "large"]).repeat(20));
+    wait_until("the replies have begun", || slow.has_received());
+    check(&mut operator, &format!("CLIENT KILL ID {id} => :1"));
+    wait_until("its node has closed it", || {
+        !nodes[1].run("CLIENT LIST").text().contains(&format!(":{} ", nodes[1].standalone_port))
+    });
+}
+
+#[test]
+fn a_request_is_dropped_if_its_client_leaves_while_it_waits_for_a_primary() {
+    let nodes = start_group("ggg", &["--cluster-node-timeout", "15000"]);
+    for node in &nodes {
+        check(&mut node.server.client(), "CLUSTER DELSLOTS 0");
+    }
+    for node in &nodes {
+        let mut client = node.standalone();
+        client.send_line("SET key late");
+        client.expect_no_reply(Duration::from_millis(300));
+    }
+    check(&mut nodes[0].server.client(), "CLUSTER ADDSLOTS 0");
+    nodes.iter().for_each(|node| check(&mut node.standalone(), "GET key => nil"));
+}
+
+#[test]
 fn a_busy_script_can_be_killed_through_another_node() {
     let nodes =
         start_group("ggg", &["--busy-reply-threshold", "50", "--cluster-node-timeout", "15000", "--io-threads", "1"]);
@@ -95,9 +124,8 @@ fn a_busy_script_can_be_killed_through_another_node() {
 }
 
 #[test]
-fn without_a_single_shard_the_port_says_why() {
+fn without_a_cluster_the_port_says_why() {
     check(&mut Node::start('g', &[]).standalone(), r#"GET key => contains "cairn cluster create""#);
-    check(&mut start_cluster("gg", 2)[0].standalone(), r#"GET key => contains "only a cluster with one shard""#);
     let exit = run_to_exit(&["--standalone-port", "7000", "--check-config"], "");
     assert!(exit.code != Some(0) && exit.output.contains("cluster-enabled"), "{}", exit.output);
 }

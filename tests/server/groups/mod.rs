@@ -11,7 +11,7 @@ mod under_load;
 use crate::support::{Node, start_cluster_with, wait_until};
 
 /// Node 0 is the primary. See `start_cluster` for `kinds`.
-fn start_group(kinds: &str, arguments: &[&str]) -> Vec<Node> {
+pub fn start_group(kinds: &str, arguments: &[&str]) -> Vec<Node> {
     let nodes = start_cluster_with(kinds, 1, &[&["--cluster-node-timeout", "3000"], arguments].concat());
     wait_until("the nodes have their shared values", || {
         nodes.iter().all(|node| node.directory.path("nodes.conf.shared").exists())
@@ -33,7 +33,7 @@ fn primary_of(nodes: &mut [Node]) -> usize {
 }
 
 /// Waits until all nodes with data have the writes of the primary.
-fn wait_for_replicas(nodes: &[Node]) {
+pub fn wait_for_replicas(nodes: &[Node]) {
     let position = |node: &Node| {
         ["master_replid", "master_repl_offset"].map(|name| node.server.client().info("replication", name))
     };

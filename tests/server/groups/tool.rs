@@ -48,12 +48,11 @@ fn the_tool_refuses_what_would_break_standalone_port() {
     };
     let standalone = format!("127.0.0.1:{}", nodes[0].standalone_port);
     expect(&["create", &standalone], "not its standalone-port");
-    expect(&["create", &first, &second], "put commas between the nodes");
     expect(&["create", &format!("{first},{plain}")], "has no standalone-port");
     expect(&["create", &first], "all 16384 slots are served");
     expect(&["check", &standalone], "name the port of the node instead");
     expect(&["add", &plain, &first], "has no standalone-port");
-    expect(&["add", &second, &first, "--rebalance"], "leave out --rebalance");
+    expect(&["create", &first, &second, &plain], "has no standalone-port");
 }
 
 #[test]

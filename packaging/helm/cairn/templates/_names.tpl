@@ -25,13 +25,13 @@
 {{ if eq (include "cairn.mode" .) "group" }}true{{ end }}
 {{- end }}
 
-{{/* Not empty if the pods form a cluster. A group is a cluster with one shard. */}}
+{{/* Not empty if the pods form a cluster. Those of a group do so, too. */}}
 {{- define "cairn.isCluster" -}}
 {{ if ne (include "cairn.mode" .) "single" }}true{{ end }}
 {{- end }}
 
 {{- define "cairn.shards" -}}
-{{ if include "cairn.isGroup" . }}1{{ else }}{{ int .Values.cluster.shards }}{{ end }}
+{{ if include "cairn.isGroup" . }}{{ .Values.group.shards | default 1 | int }}{{ else }}{{ int .Values.cluster.shards }}{{ end }}
 {{- end }}
 
 {{/* Number of replicas of each primary. */}}

@@ -77,6 +77,9 @@ template:
         command: [cairn, cluster, {{ $command }}]
         args:
           - --timeout={{ mul .Values.cluster.timeoutSeconds $timeoutFactor }}
+          {{- if and (eq $command "create") (include "cairn.isGroup" .) .Values.group.force }}
+          - --force
+          {{- end }}
           {{- range $job.options }}
           - {{ . }}
           {{- end }}

@@ -8,7 +8,6 @@ use cairn_search::{Definition, Definitions, ItemName};
 use super::messages::{IndexSubject, Question, ShardAnswer, Subject};
 use super::shard;
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::coverage::{Coverage, Layout, Remainder};
@@ -24,6 +23,7 @@ use crate::engine::search::{SlotAccess, exchange};
 use crate::execution::Refusal;
 use crate::execution::redirect;
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::store::indexer::INDEXED_DB;
 
 /// The first and the longest pause between rounds. The pause doubles after each failure.
 const PAUSE_MS: [u64; 2] = [2, 100];
@@ -40,7 +40,7 @@ pub(in crate::commands::search) fn needed_nodes(
 ) -> Vec<NodeId> {
     let (layout, catalog) = (engine.layout().expect("cluster mode is on"), engine.catalog.current());
     let index = index.and_then(|name| catalog.indexes.find(name));
-    let slots = index.map_or_else(SlotSet::all, |index| slots_of(&index.definition));
+    let slots = index.map_or_else(SlotSet::all, |index| slots_of(engine, &index.definition));
     let own = if reads_replicas && index.is_some() { layout.primary } else { layout.myself };
     layout
         .shards
@@ -95,8 +95,10 @@ pub(in crate::commands::search) fn coordinate(
         let (limit, allows_part) = (call.time_limit(task.selection()), task.selection().allows_part);
         let version = known.version(&ItemName::Index(index.name.clone())).expect("the index is known");
         let (name, fingerprint) = (index.name.clone(), index.definition.fingerprint());
-        let (subject, slots) =
-            (Subject::Index(IndexSubject { kind, name, version, fingerprint }), slots_of(&index.definition));
+        let (subject, slots) = (
+            Subject::Index(IndexSubject { kind, name, version, fingerprint }),
+            slots_of(runner.engine, &index.definition),
+        );
         let mut rounds =
             Rounds { call, args, subject, slots, known: &mut known, limit, deadline: &deadline, allows_part };
         match rounds.collect_parts(runner) {
@@ -123,12 +125,9 @@ pub(in crate::commands::search) fn collect_series_parts(
         .collect_parts(runner)
 }
 
-/// Returns the slots that can have keys of an index. A prefix with a whole hash tag has only one.
-fn slots_of(definition: &Definition) -> SlotSet {
-    let slot_of = |prefix: &Vec<u8>| {
-        let after_brace = &prefix[prefix.iter().position(|byte| *byte == b'{')? + 1..];
-        after_brace.iter().position(|byte| *byte == b'}').filter(|length| *length > 0).map(|_| SlotId::of_key(prefix))
-    };
+/// Returns the slots that can have keys of an index. A prefix with a whole hash tag or with a rule has only one.
+fn slots_of(engine: &Engine, definition: &Definition) -> SlotSet {
+    let slot_of = |prefix: &Vec<u8>| engine.keyspace.placement(INDEXED_DB).slot_of_prefix(prefix);
     definition.prefixes.iter().map(slot_of).collect::<Option<_>>().unwrap_or_else(SlotSet::all)
 }
 

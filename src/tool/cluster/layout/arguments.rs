@@ -19,6 +19,15 @@ pub struct LayoutArguments {
 }
 
 #[derive(Args)]
+pub struct CreateArguments {
+    #[command(flatten)]
+    pub(super) layout: LayoutArguments,
+    /// Give a group its second shard even if programs need a rule of keep-together
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+#[derive(Args)]
 pub struct ShrinkArguments {
     #[command(flatten)]
     pub(super) layout: LayoutArguments,

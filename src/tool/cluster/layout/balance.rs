@@ -7,6 +7,7 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::leaving::keep_roles;
 use crate::tool::cluster::rebalance::{self, RebalanceArguments};
+use crate::tool::cluster::transfer::Pace;
 use crate::tool::cluster::view::{self, NodeView};
 use crate::tool::cluster::{Credentials, functions, mark, members};
 use crate::tool::error::ToolError;
@@ -59,7 +60,8 @@ pub(super) fn run(
         functions::copy(&mut connect(source)?, new)?;
         mark::set(new)?;
     }
-    let arguments = RebalanceArguments::with_timeout(timeout);
+    // The survey has checked the rules.
+    let arguments = RebalanceArguments::with_pace(Pace { timeout, force: true, ..Pace::default() });
     let drained: Vec<NodeView> = leaving.iter().filter(|node| !replicas.contains(node)).cloned().collect();
     keep_roles(&drained, credentials, || rebalance::balance(credentials, &primaries, &weights, &arguments))?;
     primaries.iter().filter(is_kept).try_for_each(|primary| mark::remove(&mut connect(primary)?))?;

@@ -9,15 +9,22 @@ use super::step::Step;
 use super::survey::{ListedNode, OtherKind, Survey};
 use super::turn::LayoutCommand;
 use crate::base::key_slot::SLOT_COUNT;
-use crate::tool::cluster::members::{NO_STANDALONE_PORT, ONE_SHARD};
-use crate::tool::cluster::voters;
+use crate::tool::cluster::members::NO_STANDALONE_PORT;
+use crate::tool::cluster::{rules, voters};
+
+/// Like [`next_steps`], but fails if a second shard would break programs.
+pub(super) fn next_safe_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
+    let mut owners = survey.nodes.iter().filter(|node| survey.shards.len() > 1 && node.own.slot_count() > 0);
+    owners.try_for_each(|owner| rules::check_growth(&owner.report)).map_err(Obstacle::Unusable)?;
+    next_steps(survey)
+}
 
 /// Returns no steps if the cluster has the layout, and serves clients.
 pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     survey.require_all()?;
     survey.require_none_removed()?;
     let seed = survey.seed()?;
-    require_group_layout(survey, seed)?;
+    require_standalone_ports(survey, seed)?;
     let joins = join(survey, seed)?;
     let others = survey.others();
     if let Some(other) = others.iter().find(|other| other.kind == OtherKind::NotListed) {
@@ -52,12 +59,9 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
 }
 
 /// Fails if the steps would break the `standalone-port` of a node.
-fn require_group_layout(survey: &Survey, seed: &ListedNode) -> Result<(), Obstacle> {
+fn require_standalone_ports(survey: &Survey, seed: &ListedNode) -> Result<(), Obstacle> {
     if !survey.nodes.iter().any(|node| node.report.has_standalone_port()) {
         return Ok(());
-    }
-    if survey.shards.len() > seed.members().filter(|member| member.slot_count() > 0).count().max(1) {
-        return Err(Obstacle::Unusable(format!("{ONE_SHARD}. For a group, put commas between the nodes").into()));
     }
     let is_new = |node: &ListedNode| seed.assigned_slots() == 0 || !seed.knows(&node.own.id);
     let lacks_port =

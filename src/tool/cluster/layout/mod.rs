@@ -26,5 +26,5 @@ mod survey;
 mod testing;
 mod turn;
 
-pub use self::arguments::{LayoutArguments, ShrinkArguments};
+pub use self::arguments::{CreateArguments, ShrinkArguments};
 pub use self::rounds::{create, shrink};

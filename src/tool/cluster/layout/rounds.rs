@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::arguments::{LayoutArguments, ShrinkArguments};
+use super::arguments::{CreateArguments, LayoutArguments, ShrinkArguments};
 use super::obstacle::Obstacle;
 use super::step::Step;
 use super::survey::Survey;
@@ -26,8 +26,9 @@ const REPEAT_MS: u64 = 5000;
 
 pub(super) type Chooser = fn(&Survey) -> Result<Vec<Step>, Obstacle>;
 
-pub fn create(arguments: &LayoutArguments) -> Result<ToolStatus, ToolError> {
-    let survey = run(arguments, LayoutCommand::Create, super::create::next_steps)?;
+pub fn create(CreateArguments { layout: arguments, force }: &CreateArguments) -> Result<ToolStatus, ToolError> {
+    let choose = if *force { super::create::next_steps } else { super::create::next_safe_steps };
+    let survey = run(arguments, LayoutCommand::Create, choose)?;
     if voters::are_too_few(&survey.seed()?.report.view, survey.nodes.iter().map(|node| &node.report)) {
         eprintln!("Warning: {} {}", voters::NO_ELECTIONS, voters::NO_ELECTIONS_ADVICE);
     }

@@ -12,6 +12,7 @@ use super::byte_string;
 use super::exchange::Expected;
 use crate::base::key_slot::SlotId;
 use crate::execution::{CommandLookup, keys};
+use crate::store::Placement;
 use crate::web::error::HttpError;
 
 const COMMANDS_MAX: usize = 1000;
@@ -60,7 +61,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub fn parse(input: &Value, lookup: &CommandLookup) -> Result<Batch, BatchError> {
+    pub fn parse(input: &Value, lookup: &CommandLookup, placement: Placement<'_>) -> Result<Batch, BatchError> {
         let commands = parse_commands(input).ok_or(BatchError::Malformed)?;
         let (mut slots, mut names) = (SmallVec::new(), Vec::new());
         for words in &commands {
@@ -68,7 +69,7 @@ impl Batch {
             // The server replies with the error for an unknown command, or for a wrong number of arguments.
             let command = lookup.resolve(&args).ok();
             if let Some(command) = command.filter(|command| command.spec.accepts(args.len())) {
-                keys::add_slots(command, &args, &mut slots);
+                keys::add_slots(placement, command, &args, &mut slots);
             }
             names.push(command.map_or("", |command| command.full_name.as_str()));
         }
@@ -105,7 +106,7 @@ mod tests {
     fn parse(lines: &[&str]) -> Result<Batch, BatchError> {
         crate::commands::install();
         let commands = lines.iter().map(|line| line.split(' ').collect::<Value>());
-        Batch::parse(&commands.collect(), &CommandLookup::with_default_names())
+        Batch::parse(&commands.collect(), &CommandLookup::with_default_names(), Placement::ByName)
     }
 
     #[test]

@@ -21,8 +21,9 @@ struct Redirect<'r> {
 
 pub(in crate::web::api) fn run(visitor: &mut Visitor, input: &Value) -> Output {
     let (id, db, config) = (text_field(input, "node")?, text_field(input, "db")?, visitor.engine.config.load());
+    let placement = visitor.engine.keyspace.placement(db.parse().unwrap_or(0));
     // This lookup knows the new and the default names of renamed commands.
-    let batch = Batch::parse(&input["commands"], &CommandLookup::for_stream(&config))?;
+    let batch = Batch::parse(&input["commands"], &CommandLookup::for_stream(&config), placement)?;
     // A server that runs a long script refuses CLUSTER NODES, but must get SCRIPT KILL.
     let needs_nodes = config.cluster_enabled && (batch.slot.is_some() || !id.is_empty());
     let nodes = if needs_nodes { view::read(&mut visitor.client)? } else { Vec::new() };

@@ -5,8 +5,7 @@ import sys
 import job
 from celery import Celery
 
-URL = f"redis://127.0.0.1:{job.PORT}"
-app = Celery(broker=URL, backend=URL)
+app = Celery(broker=job.URL, backend=job.URL)
 app.conf.result_backend_always_retry = True
 # If the connection fails, a worker drops its prefetched jobs. By default, they return to the queue after an hour.
 app.conf.broker_transport_options = {"visibility_timeout": 10, "unacked_restore_throttle": 1}

@@ -1,4 +1,4 @@
-"""The job and the producer for Celery and RQ. ../../groups explains them."""
+"""The job and the producer for the frameworks of Python. ../../groups explains them."""
 
 import os
 import select
@@ -8,6 +8,8 @@ import traceback
 from pathlib import Path
 
 PORT = int(os.environ["JOBS_PORT"])
+DB = int(os.environ["JOBS_DB"])
+URL = f"redis://127.0.0.1:{PORT}/{DB}"
 
 
 def work(number):
@@ -30,3 +32,31 @@ def produce(add, result_of):
         while result_of(job) != number:
             print(f"job {number} has no result", file=sys.stderr)
             time.sleep(1)
+
+
+def use_cache(cache, get_many, delete_many):
+    """Runs the role of this process with a cache that has the interface of Django and Flask. A job is three entries."""
+
+    def names(number):
+        return [f"{part}-{number}" for part in ("first", "second", "third")]
+
+    def add(number):
+        cache.set_many(dict.fromkeys(names(number), number), timeout=600)
+        return number
+
+    if sys.argv[1] == "producer":
+        produce(add, lambda number: cache.get(f"result-{number}"))
+        return
+    number = 0
+    while True:
+        try:
+            found = get_many(names(number))
+            if found != [number] * 3:
+                time.sleep(0.1)
+                continue
+            cache.set(f"result-{number}", work(number), timeout=600)
+            number += 1
+            delete_many(names(number - 1))
+        except Exception:
+            traceback.print_exc()
+            time.sleep(0.1)

@@ -6,7 +6,7 @@ import job
 from redis import Redis
 from rq import Queue, Worker
 
-queue = Queue(connection=Redis("127.0.0.1", job.PORT))
+queue = Queue(connection=Redis("127.0.0.1", job.PORT, job.DB))
 
 if sys.argv[1] == "worker":
     Worker([queue]).work()

@@ -1,0 +1,34 @@
+//! Replaces the catalog, and lets the keyspace and the clients follow its rules.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::Catalog;
+use crate::engine::Engine;
+
+impl Engine {
+    /// The caller must give the difference to the log. If the rules differ, it must also move the keys, and no other
+    /// command may run.
+    pub fn replace_catalog(&self, catalog: Arc<Catalog>) {
+        if catalog.rules != self.keyspace.rules.load() {
+            self.keyspace.rules.store(catalog.rules.clone());
+            self.release_key_registrations();
+        }
+        self.catalog.replace(catalog);
+    }
+
+    /// Drops the changes that the running transaction has made to the catalog.
+    pub fn undo_catalog(&self) {
+        let mut before = self.catalog.before_transaction.lock();
+        self.replace_catalog(before.take().expect("a transaction is running"));
+    }
+
+    /// Clients wait in the old slots of their keys. So blocked commands begin again, and each WATCH fails.
+    fn release_key_registrations(&self) {
+        for client in self.clients.all() {
+            client.watched.lock().flag.iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
+            let blocked = client.blocked_on_keys.lock().clone();
+            blocked.inspect(|blocked| _ = blocked.cancel_for_redirect());
+        }
+    }
+}

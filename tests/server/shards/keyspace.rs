@@ -1,0 +1,132 @@
+//! Each node shows all keys as one keyspace.
+
+use std::collections::BTreeSet;
+
+use super::{KEYS, scan, start_shards};
+use crate::atomic_moves::{begin_move, send_all, wait_for_end};
+use crate::support::{Reply, check, encode_command, wait_until};
+
+#[test]
+fn each_node_serves_all_keys() {
+    for node in &start_shards("ggggw", &[]) {
+        check(
+            &mut node.standalone(),
+            r#"
+            FLUSHALL                        => +OK
+            RANDOMKEY                       => nil
+            INFO server                     => contains "redis_mode:standalone"
+            INFO replication                => contains "role:master"
+            MSET a 1 b 2 c 3                => +OK
+            MGET c none a b c               => ["3" nil "1" "2" "3"]
+            EXISTS a b c a none             => :4
+            DBSIZE                          => :3
+            INFO keyspace                   => contains "db0:keys=3,expires=0"
+            KEYS [a]                        => ["a"]
+            RENAME a b                      => contains "CROSSSLOT"
+            MSETNX a 1 b 2                  => contains "CROSSSLOT"
+            MULTI
+            INCR a
+            INCR b
+            EXEC                            => contains "CROSSSLOT"
+            MULTI
+            INCR a
+            SELECT 5
+            INCR a
+            EXEC                            => [:2 +OK :1]
+            GET a                           => "1"
+            FLUSHDB                         => +OK
+            SELECT 0
+            EVAL "return redis.call('incr', KEYS[1])" 1 c => :4
+            EVAL "return redis.call('get', 'b')" 1 c => contains "keep-together"
+            JSON.SET {a}j $ 1
+            JSON.SET {b}j $ 2
+            JSON.MGET {b}j {a}j $           => ["[2]" "[1]"]
+            TS.CREATE {a}t LABELS kind x
+            TS.CREATE {b}t LABELS kind x
+            TS.MADD {a}t 5 1 {b}t 6 1       => [:5 :6]
+            TS.QUERYINDEX kind=x            => [_ _]
+            TS.CREATERULE {a}t {b}t AGGREGATION avg 10 => contains "CROSSSLOT"
+            SWAPDB 0 1                      => -ERR SWAPDB is not allowed with several shards
+            DEL a b c none                  => :3
+            SET b 1
+            WAIT 0 0                        => :0..1
+            "#,
+        );
+    }
+}
+
+#[test]
+fn a_long_pipeline_keeps_its_order() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, value) = (nodes[0].standalone(), "v".repeat(300_000));
+    let round = [KEYS.map(|key| encode_command(&["INCR", key])).concat(), b"PING\r\nMGET a b c\r\n".to_vec()].concat();
+    client.send(&round.repeat(3000));
+    for count in 1..=3000 {
+        KEYS.iter().for_each(|_| assert_eq!(client.reply(), Reply::Integer(count)));
+        assert_eq!(client.reply(), Reply::Status(b"PONG".into()));
+        assert_eq!(client.reply().items(), vec![Reply::bulk(&count.to_string()); 3]);
+    }
+    assert_eq!(client.command(&["MSET", "a", &value, "b", &value, "c", &value]), Reply::ok());
+    client.send(&[encode_command(&["MGET", "a", "b", "c"]), encode_command(&["GET", "a"])].concat().repeat(30));
+    client.shutdown_write();
+    for _ in 0..30 {
+        assert!(client.reply().items() == vec![Reply::bulk(&value); 3] && client.reply() == Reply::bulk(&value));
+    }
+    assert_eq!(client.read_until_closed(), b"");
+}
+
+#[test]
+fn a_scan_finds_all_keys_through_moves_and_a_failover() {
+    let mut nodes = start_shards("gggg", &[]);
+    let (mut client, mut step) = (nodes[1].standalone(), 0);
+    let names = || (0..600).map(|at| format!("{}key{at}", if at % 2 == 0 { "{b}" } else { "" }));
+    send_all(&mut client, names().map(|name| format!("SET {name} 1")));
+    check(&mut client, "SET b 1\nDEL b");
+    check(&mut nodes[0].server.client(), "SET b 1\nDEL b\nWAIT 1 0 => :1");
+    let found = scan(&mut client, "COUNT 20", || {
+        step += 1;
+        if step == 8 {
+            nodes[0].server.kill();
+        } else if step == 18 {
+            assert_eq!(begin_move(&nodes[2], &nodes[1], "11000 15000"), Reply::ok());
+            assert_eq!(wait_for_end(&nodes[2]), "success");
+        }
+    });
+    assert!(step > 18);
+    assert_eq!(found, names().collect::<BTreeSet<_>>());
+    check(&mut client, "DBSIZE => :600");
+}
+
+#[test]
+fn subscribers_get_each_message_and_event_once() {
+    let nodes = start_shards("gggg", &["--notify-keyspace-events", "E$"]);
+    let mut subscribers: Vec<_> = nodes.iter().map(|node| node.standalone()).collect();
+    for subscriber in &mut subscribers {
+        check(subscriber, "SUBSCRIBE __keyevent@0__:set\nSUBSCRIBE news\nSSUBSCRIBE a");
+    }
+    let mut writer = nodes[3].standalone();
+    check(
+        &mut writer,
+        "PUBSUB NUMSUB news => [\"news\" :4]\nPUBSUB SHARDCHANNELS => [\"a\"]\nPUBSUB CHANNELS n* => [\"news\"]",
+    );
+    for (line, text) in [("PUBLISH news one => :4", "one"), ("SPUBLISH a two => :4", "two")].into_iter().chain([
+        ("SET a 1", "a"),
+        ("SET b 1", "b"),
+        ("SET c 1", "c"),
+        ("PUBLISH news end", "end"),
+    ]) {
+        check(&mut writer, line);
+        subscribers.iter_mut().for_each(|subscriber| assert_eq!(subscriber.reply().items()[2], Reply::bulk(text)));
+    }
+    subscribers.clear();
+    wait_until("no subscriber is left", || writer.run("PUBLISH news x") == Reply::Integer(0));
+}
+
+#[test]
+fn an_index_covers_all_shards() {
+    let nodes = start_shards("ggg", &[]);
+    check(&mut nodes[0].standalone(), "FT.CREATE all SCHEMA n NUMERIC\nHSET a n 1\nHSET b n 2\nHSET c n 3");
+    for node in &nodes {
+        check(&mut node.standalone(), r#"FT.SEARCH all * NOCONTENT SORTBY n => [:3 "a" "b" "c"]"#);
+    }
+}
