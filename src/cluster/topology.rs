@@ -150,6 +150,20 @@ impl Topology {
             && !self.migrating_to.contains_key(&slot)
     }
 
+    /// Returns the slots for which this node answers in a request to all shards. It still shows the keys of a held slot,
+    /// so they must not count on their new owner, too. Both nodes of an open slot show their part of its keys.
+    pub fn counted_slots(&self, includes_open: bool) -> SlotSet {
+        let open = self.migrating_to.keys().copied().filter(|_| includes_open);
+        let mut slots = self.whole_slots();
+        slots.extend(self.moving.held.iter().chain(open).filter(|slot| self.owners[slot.index()] == self.myself));
+        slots
+    }
+
+    /// Returns true if the keys of a slot are moving one by one, from or to this node.
+    pub fn has_open_slot(&self) -> bool {
+        !self.migrating_to.is_empty() || !self.importing_from.is_empty()
+    }
+
     /// Returns the slots for which [`Topology::has_whole_slot`] is true.
     pub fn whole_slots(&self) -> SlotSet {
         self.whole_slots

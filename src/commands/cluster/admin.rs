@@ -1,10 +1,13 @@
 //! The CLUSTER commands that change the cluster.
 
+use std::sync::Arc;
+
 use cairn_search::Definitions;
 
 use super::{error, parse_id, parse_slot, require_cluster, require_intact, slot_from};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::Topology;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::shared::{Kind, Name};
@@ -12,6 +15,7 @@ use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::catalog::change_catalog;
 use crate::commands::generic::discard_data_set;
+use crate::commands::generic::with_database;
 use crate::commands::shared::{begin_change, reply_after};
 use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::BUS_PORT_OFFSET;
@@ -344,13 +348,24 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if change != SlotChange::Stable {
         require_intact(cx, slot)?;
     }
-    let has_keys = cx.keyspace.slot_len_in_all_databases(slot) > 0;
+    let key_count = cx.keyspace.slot_len_in_all_databases(slot);
+    let (has_keys, first_db_count) = (key_count > 0, with_database(&mut cx.keyspace, 0, |space| space.slot_len(slot)));
     if cx.keyspace.slots.rerun.is_some() {
         // A long command holds the slot lock, so the keys were not counted. Change nothing now: this command must run
         // again.
         return Ok(());
     }
     let engine = cx.engine();
+    // Such a cluster has several databases by default.
+    let begins_move = |topology: Arc<Topology>| topology.has_standalone_port() && topology.has_whole_slot(slot);
+    if matches!(change, SlotChange::MigratingTo(_))
+        && key_count > first_db_count
+        && engine.cluster.topology().is_some_and(begins_move)
+    {
+        return Err(error(
+            "The slot has keys outside of database 0, which redis-cli would leave behind. Use 'cairn cluster reshard'",
+        ));
+    }
     let pending = engine.administer_cluster(|state| match cx.denies_blocking() {
         true => state.set_slot(slot, change, has_keys).map(|()| None),
         false => state.begin_slot_change(slot, change, has_keys),

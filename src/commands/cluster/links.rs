@@ -15,6 +15,9 @@ use crate::execution::scripts::compile_script;
 use crate::execution::session_state;
 use crate::resp::{ReplyError, encode_command};
 
+/// After this time without MIGRATE, the move of an open slot counts as interrupted. Each of its keys is then on one node.
+const RESTING_MS: u64 = 2000;
+
 /// CLUSTER FORWARD node-id: turns the connection into a link. See `net/forwarding`.
 pub fn forward(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if read(cx, |state| state.myself().id)?.as_bytes() != args[2] {
@@ -53,7 +56,10 @@ pub fn part(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 !engine.cluster.is_topology_new() && !engine.is_replica() && engine.cluster.has_permission();
             let topology = engine.cluster.topology().filter(|_| is_current);
             let mut bytes = Vec::new();
-            topology.map_or(SlotSet::default(), |topology| topology.whole_slots()).write_to(&mut bytes);
+            let has_resting_keys = !engine.slots.has_migrated_within(RESTING_MS);
+            topology
+                .map_or(SlotSet::default(), |topology| topology.counted_slots(has_resting_keys))
+                .write_to(&mut bytes);
             cx.reply.bulk(&bytes);
         }
         [b"RECEIVERS", kind, channel] => {

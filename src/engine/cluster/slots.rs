@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::clients::ClientHandle;
 use crate::engine::state::Engine;
@@ -28,6 +29,8 @@ pub struct Slots {
     migrating: Mutex<Migrating>,
     /// Number of migrations that have ended.
     migration_generation: AtomicU64,
+    /// The steady time at which the last migration has ended, or 0.
+    migration_end_ms: AtomicU64,
 }
 
 #[derive(Default)]
@@ -106,6 +109,14 @@ impl Slots {
         Some(self.migration_generation.load(Ordering::Acquire))
     }
 
+    /// Returns true if MIGRATE has sent keys within the last `ms` milliseconds.
+    pub fn has_migrated_within(&self, ms: u64) -> bool {
+        self.has_migration() || {
+            let end_ms = self.migration_end_ms.load(Ordering::Relaxed);
+            end_ms > 0 && clock::steady_ms() < end_ms + ms
+        }
+    }
+
     pub fn has_migration(&self) -> bool {
         !self.migrating.lock().slots.is_empty()
     }
@@ -169,6 +180,7 @@ impl MigratingSlots {
         }
         let slots = &self.engine.slots;
         let mut migrating = slots.migrating.lock();
+        slots.migration_end_ms.store(clock::steady_ms(), Ordering::Relaxed);
         slots.migration_generation.fetch_add(1, Ordering::AcqRel);
         let ended = std::mem::take(&mut *migrating);
         drop(migrating);

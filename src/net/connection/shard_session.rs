@@ -9,6 +9,7 @@ use super::{Connection, RequestDelay};
 use crate::engine::Engine;
 use crate::engine::clients::session::CloseMode;
 use crate::net::forwarding::{Frame, Progress, REPORTED_BYTES, SessionStatus};
+use crate::net::routing::Hint;
 
 impl Connection {
     /// Called before each request. No output is held or deferred.
@@ -18,7 +19,7 @@ impl Connection {
         let standalone = self.standalone();
         let is_foreign = standalone.last_write.is_foreign();
         if is_refused || !standalone.repeated.is_empty() || is_foreign && engine.persistence.is_loading() {
-            self.return_to_router()
+            self.return_to_router(engine)
         } else if is_foreign {
             self.check_last_write(engine)
         } else {
@@ -27,15 +28,16 @@ impl Connection {
     }
 
     #[cold]
-    fn return_to_router(&mut self) -> Poll<Place> {
+    fn return_to_router(&mut self, engine: &Engine) -> Poll<Place> {
         if self.unsent.len() > 0 {
             return Poll::Pending;
         }
-        let next_node = self.session.next_node.take().map(|next| {
-            let (id, is_ask) = *next;
-            [id.as_str(), if is_ask { "?" } else { "" }].concat()
-        });
-        self.send_to_router(SessionStatus::Left, next_node.unwrap_or_default().as_bytes());
+        let hint = match self.session.next_node.take().map(|next| *next) {
+            Some((id, is_asking)) => Hint::Node { id, is_asking },
+            None if engine.cluster.topology().is_some_and(|topology| topology.has_open_slot()) => Hint::OpenSlot,
+            None => Hint::None,
+        };
+        self.send_to_router(SessionStatus::Left, &hint.encode());
         self.session.close_mode = CloseMode::CloseAfterReply;
         Poll::Ready(Place::Changed)
     }

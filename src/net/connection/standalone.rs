@@ -36,7 +36,7 @@ const RETRY_MS: std::ops::RangeInclusive<u64> = 1..=100;
 const LONG_WAIT_MS: u64 = 200;
 /// Limit for a session that returns to its forwarder.
 const RETURNED_BYTES_MAX: usize = 1 << 30;
-const NO_PRIMARY: &str = "CLUSTERDOWN This node finds no primary that may run the request";
+const NO_PRIMARY: &str = "CLUSTERDOWN This node finds no primary that may run the request. Run 'cairn cluster check'";
 
 pub(super) enum Place {
     /// The next request runs on this node.

@@ -14,12 +14,13 @@
 //! | `plan.rs` | chooses the nodes for a request, by `execution::spread` |
 //! | `requests.rs` | sends the requests, in an order that no other client can tell from that of one server |
 //! | `replies.rs` | delivers the replies in the order of the requests, and repeats what a shard has not run |
-//! | `route.rs` | one channel |
+//! | `route.rs`, `hint.rs` | one channel, and the reason for its end |
 //! | `merge.rs`, `merge_info.rs` | make one reply out of several |
 //!
 //! A router keeps its topology while requests are on their way. So all requests for one key take the same channel. If its
 //! shard session ends, the router first collects all other replies. Then it sends the remaining requests one at a time.
 
+mod hint;
 mod merge;
 mod merge_info;
 mod plan;
@@ -33,6 +34,7 @@ use std::task::Waker;
 
 use smallvec::SmallVec;
 
+pub use self::hint::Hint;
 pub use self::replies::ResultUnknown;
 pub use self::requests::Next;
 use self::route::{Expected, Route};
@@ -107,8 +109,7 @@ enum PartState {
 
 struct Resend {
     shard_id: NodeId,
-    /// The node that the shard has named, and true if it needs ASKING.
-    next_node: Option<(NodeId, bool)>,
+    hint: Hint,
 }
 
 /// The wait of the first request for a node that can run it. The times are values of `clock::steady_ms`.

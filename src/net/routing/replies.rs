@@ -4,7 +4,7 @@ use std::task::Poll;
 
 use super::merge::{self, Answer};
 use super::plan::Call;
-use super::{Client, Part, PartState, Pending, Router, merge_info};
+use super::{Client, Hint, Part, PartState, Pending, Router, merge_info};
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
 use crate::engine::clients::{MONITOR_PUSH, flag};
@@ -259,8 +259,10 @@ impl Router {
 /// After some attempts to reach the node that a shard has named, the topology decides again.
 fn forget_next_node(mut part: Part, repeats: u8) -> Part {
     const ATTEMPTS_MAX: u8 = 30;
-    if let PartState::Unsent(resend) = &mut part.state {
-        resend.next_node.take_if(|_| repeats > ATTEMPTS_MAX);
+    if let PartState::Unsent(resend) = &mut part.state
+        && repeats > ATTEMPTS_MAX
+    {
+        resend.hint = Hint::None;
     }
     part
 }

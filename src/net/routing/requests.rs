@@ -10,7 +10,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::plan::{Call, NoPlan, Target, Targets};
 use super::route::{Expected, Route};
-use super::{Client, Part, PartState, Pending, Resend, Router, ShardWrites, listens};
+use super::{Client, Hint, Part, PartState, Pending, Resend, Router, ShardWrites, listens};
+use crate::cluster::topology::NodeIndex;
 use crate::engine::clients::session::ReplyMode;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::script::Runnable;
@@ -155,7 +156,7 @@ impl Router {
         self.capture_session(client.session);
         let shards = self.topology.primaries().iter().filter(|_| listens(client.session));
         let unsent = shards.map(|node| {
-            let resend = Resend { shard_id: self.topology.nodes()[usize::from(*node)].shard_id, next_node: None };
+            let resend = Resend { shard_id: self.topology.nodes()[usize::from(*node)].shard_id, hint: Hint::None };
             Part { state: PartState::Unsent(Box::new(resend)), ..Part::default() }
         });
         (pending.parts, pending.is_merged) = (std::iter::once(own).chain(unsent).collect(), true);
@@ -186,9 +187,7 @@ impl Router {
                 return true;
             }
         };
-        if let ([target], Some(resend)) = (&mut targets[..], resend) {
-            self.follow_refusal(target, resend);
-        }
+        resend.inspect(|resend| self.follow_hint(&mut targets, resend.hint));
         let is_whole = targets.len() == 1 && !is_for_all(command);
         if !self.may_follow_earlier(command, &targets, is_whole) {
             return false;
@@ -210,9 +209,7 @@ impl Router {
                 let Ok(mut split) = self.split(keyspace, client.session, &groups, numbers, false) else {
                     return self.wait_for_node();
                 };
-                if let [target] = &mut split[..] {
-                    self.follow_refusal(target, resend);
-                }
+                self.follow_hint(&mut split, resend.hint);
                 targets.extend(split);
             } else if !self.topology.is_covered() {
                 return self.wait_for_node();
@@ -229,13 +226,21 @@ impl Router {
         true
     }
 
-    /// Lets a part go to the node that its last shard has named. This node can know less about the cluster.
-    fn follow_refusal(&self, target: &mut Target, resend: &Resend) {
-        let is_running =
-            |id| self.topology.index_of(id).filter(|node| !self.topology.nodes()[usize::from(*node)].is_failed);
-        if let Some((node, is_asking)) = resend.next_node.and_then(|(id, is_asking)| Some((is_running(id)?, is_asking)))
-        {
-            (target.node, target.is_asking) = (node, is_asking);
+    /// Changes the targets of a part as its last shard has advised. This node can know less about the cluster.
+    fn follow_hint(&self, targets: &mut Targets, hint: Hint) {
+        let is_running = |node: &NodeIndex| !self.topology.nodes()[usize::from(*node)].is_failed;
+        match (hint, &mut targets[..]) {
+            (Hint::Node { id, is_asking }, [target]) => {
+                if let Some(node) = self.topology.index_of(id).filter(is_running) {
+                    (target.node, target.is_asking) = (node, is_asking);
+                }
+            }
+            // Repeated halving ends with parts whose keys are all on one of the two nodes.
+            (Hint::OpenSlot, [target]) if target.keys.len() > 1 => {
+                let (node, keys) = (target.node, target.keys.split_off(target.keys.len() / 2));
+                targets.push(Target { keys, ..Target::new(node) });
+            }
+            _ => {}
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::task::Poll;
 
-use super::{INVALIDATE_ALL, Resend};
+use super::{Hint, INVALIDATE_ALL, Resend};
 use crate::cluster::NodeId;
 use crate::cluster::topology::TopologyNode;
 use crate::engine::clients::{ClientHandle, Peer};
@@ -240,9 +240,7 @@ impl Route {
     /// For the first request that the session has not run: returns how to send it again, and its new form if it has one.
     pub fn take_refusal(&mut self) -> (Resend, Vec<u8>) {
         let mut received = self.channel.received();
-        let state = std::mem::take(&mut received.state);
-        let next_node =
-            state.split_at_checked(NodeId::BYTES).and_then(|(id, ask)| Some((NodeId::parse(id)?, !ask.is_empty())));
-        (Resend { shard_id: self.shard_id, next_node }, std::mem::take(&mut received.unrun))
+        let hint = Hint::decode(&std::mem::take(&mut received.state));
+        (Resend { shard_id: self.shard_id, hint }, std::mem::take(&mut received.unrun))
     }
 }

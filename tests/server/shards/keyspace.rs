@@ -98,6 +98,49 @@ fn a_scan_finds_all_keys_through_moves_and_a_failover() {
 }
 
 #[test]
+fn no_key_counts_twice_during_moves() {
+    let nodes = start_shards("ggg", &[]);
+    let mut client = nodes[1].standalone();
+    send_all(&mut client, (0..3000).map(|at| format!("SET key{at} 1")));
+    std::thread::scope(|scope| {
+        let moves = scope.spawn(|| {
+            for (source, target) in [(0, 2), (2, 0)].repeat(4) {
+                assert_eq!(begin_move(&nodes[source], &nodes[target], "1 1000"), Reply::ok());
+                assert_eq!(wait_for_end(&nodes[source]), "success");
+            }
+        });
+        while !moves.is_finished() {
+            check(&mut client, "DBSIZE => :3000");
+            assert_eq!(client.run("KEYS *1").items().len(), 300);
+        }
+    });
+}
+
+#[test]
+fn an_interrupted_move_of_redis_cli_hides_no_key() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, mut source) = (nodes[0].standalone(), nodes[2].server.client());
+    check(&mut client, "MSET {a}1 1 {a}2 2 {a}3 3 b 4\nSELECT 3\nSET a 5");
+    check(&mut nodes[1].server.client(), &format!("CLUSTER SETSLOT 15495 IMPORTING {}", nodes[2].id()));
+    let begin = format!("CLUSTER SETSLOT 15495 MIGRATING {}", nodes[1].id());
+    check(&mut source, &format!("{begin} => contains \"outside of database 0\""));
+    check(&mut client, "DEL a => :1\nSELECT 0");
+    check(&mut source, &format!("{begin}\nMIGRATE 127.0.0.1 {} {{a}}1 0 5000", nodes[1].server.port()));
+    check(
+        &mut client,
+        r#"
+        MGET {a}1 b {a}2 {a}4 {a}3      => ["1" "4" "2" nil "3"]
+        MGET {a}2 {a}1                  => ["2" "1"]
+        DBSIZE                          => :4
+        DEL {a}2 {a}5                   => :1
+        KEYS {a}*                       => [_ _]
+        FLUSHDB                         => +OK
+        EXISTS {a}1 {a}3                => :0
+        "#,
+    );
+}
+
+#[test]
 fn subscribers_get_each_message_and_event_once() {
     let nodes = start_shards("gggg", &["--notify-keyspace-events", "E$"]);
     let mut subscribers: Vec<_> = nodes.iter().map(|node| node.standalone()).collect();
