@@ -419,7 +419,7 @@ mod tests {
     fn bytes_match_the_format_document() {
         let bytes = encoded(&example());
         assert_eq!(&bytes[0..8], b"CAIRNMAN");
-        assert_eq!(bytes[8..16], [2, 0, 0, 0, 2, 0, 0, 0]);
+        assert_eq!(bytes[8..16], [3, 0, 0, 0, 2, 0, 0, 0]);
         assert_eq!(bytes[16..24], 77u64.to_le_bytes());
         assert_eq!(bytes[24..32], 12u64.to_le_bytes());
         assert_eq!(bytes[32..40], [2, 0, 0, 0, 1, 0, 0, 0]);
@@ -453,7 +453,8 @@ mod tests {
             let error = decode(&flipped).unwrap_err();
             match bit / 8 {
                 0..8 => assert!(matches!(error, ManifestError::NotManifest), "{error}"),
-                8..12 => assert!(matches!(error, ManifestError::UnknownVersion(_)), "{error}"),
+                // Two flips give an older version.
+                8..12 if bit > 65 => assert!(matches!(error, ManifestError::UnknownVersion(_)), "{error}"),
                 _ => assert!(matches!(error, ManifestError::Checksum), "{error}"),
             }
         }

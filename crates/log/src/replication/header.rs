@@ -166,7 +166,7 @@ mod tests {
         ] {
             let header = header_with(words);
             let bytes = header.encode(1).unwrap();
-            assert_eq!(&bytes[74..74 + expected.len()], expected);
+            assert_eq!(&bytes[66..66 + expected.len()], expected);
             assert_eq!(StreamHeader::decode(&bytes.try_into().unwrap()).unwrap().0, header);
         }
     }
@@ -178,7 +178,7 @@ mod tests {
             let header = StreamHeader { newer_writes, ..header_with(words) };
             let bytes = header.encode(1).unwrap();
             let expected = [&[1, 9, 0, 0, 0, 0, 0, 0, 0, 2], encoded, &[3, 4, 5, 6, 7, 8, 0]].concat();
-            assert_eq!(bytes[64..64 + expected.len()], expected);
+            assert_eq!(bytes[56..56 + expected.len()], expected);
             assert_eq!(StreamHeader::decode(&bytes.try_into().unwrap()).unwrap().0, header);
         }
     }
