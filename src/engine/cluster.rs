@@ -19,6 +19,7 @@
 
 pub mod actions;
 pub mod bus_outbox;
+mod fences;
 pub mod foreign_keys;
 pub mod migration;
 pub mod relay;
@@ -75,6 +76,7 @@ pub struct Cluster {
     is_topology_new: AtomicBool,
     /// True if the topology has [`Primary::Myself`]. Changes only while `topology` is locked.
     has_all_slots: AtomicBool,
+    pub fences: fences::Fences,
     /// Number of topologies so far.
     topology_count: AtomicU64,
     /// True if the topology has [`Primary::Routed`], and this node has a `standalone-port`.

@@ -25,7 +25,8 @@ pub fn publish_events(cx: &mut Cx<'_>) {
     }
     let (enabled_events, mut events) =
         (cx.keyspace.notifications.enabled_events, cx.keyspace.notifications.take_events());
-    if !engine.may_have_event_subscribers() {
+    // The subscribers of `standalone-port` get the events of all shards. For them, a move changes no key.
+    if !engine.may_have_event_subscribers() || cx.session.slot_import().is_some() && engine.cluster.is_routed() {
         events.clear();
     }
     if !cx.in_exec || !events.is_empty() {

@@ -108,7 +108,9 @@ impl Cx<'_> {
             slots.rerun = (!self.in_exec).then_some(Rerun::MissedSlot);
             return Err(BUSY);
         }
-        if slots.slot(id).state().has(SlotState::NOT_OWNED) && !self.session.must_obey() && !engine.is_replica() {
+        let is_elsewhere =
+            || engine.cluster.topology().is_some_and(|it| !it.is_in_my_shard(id) && !it.is_importing(id));
+        if slots.slot(id).state().has(SlotState::NOT_OWNED) && !self.session.must_obey() && is_elsewhere() {
             return Err(SPLIT_LINK);
         }
         if slots.slot(id).state().has(SlotState::REFUSED) { engine.slots.require_intact(id) } else { Ok(()) }

@@ -113,7 +113,8 @@ mod tests {
         let stream = "SELECT 0, SET b 1, PING, MULTI, SET a 1, SPUBLISH a m, DEL a {a}2, EXEC, SELECT 1, SET b 1, \
                       SELECT 2, FUNCTION FLUSH, INCR a";
         assert_eq!(filter(stream), Ok(encode("SELECT 0, SET a 1, DEL a {a}2, SELECT 2, INCR a")));
-        for line in ["FLUSHALL", "MSET a 1 b 2", "WHAT a"] {
+        assert_eq!(filter("MSET b 1 a 2"), Ok(encode("SELECT 0, MSET a 2")));
+        for line in ["FLUSHALL", "RENAME a b", "WHAT a"] {
             assert_eq!(filter(line), Err(FilterError::OtherSlots), "{line}");
         }
     }

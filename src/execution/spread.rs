@@ -49,7 +49,7 @@ pub enum Spread {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merge {
     First,
-    /// The first reply that is neither an error nor null. With several, a random one.
+    /// A random reply that is not null.
     Any,
     /// Adds the numbers. In an array, other items are the same in each reply.
     Sum,
@@ -64,8 +64,10 @@ pub enum Merge {
     Patterns,
     /// The texts one after another.
     Lines,
-    /// The newest entries of a command log.
+    /// The newest entries of a log.
     Newest,
+    /// The reply of the node that runs a function, or else the first one.
+    Running,
 }
 
 impl Spread {
@@ -127,7 +129,7 @@ impl Needs {
         if matches!(command.spread, Spread::Keyspace(_) | Spread::Cursor | Spread::Shards(_)) {
             let is_one_database = matches!(command.spec.databases, Databases::OfKeys | Databases::Selected)
                 && !matches!(command.spread, Spread::Shards(_));
-            let slot = keyspace.placement(db).slot_of_prefix(b"").filter(|_| is_one_database);
+            let slot = keyspace.placement(db).slot_of_pattern(key_pattern(command, args)).filter(|_| is_one_database);
             self.has_all_slots |= slot.is_none();
             self.slots.extend(slot);
         } else if command.has_keys() {
@@ -148,6 +150,18 @@ impl Needs {
         }
         Ok(needs)
     }
+}
+
+/// Returns the pattern of KEYS or SCAN, and else one that matches all keys.
+fn key_pattern<'a>(command: &Command, args: &[&'a [u8]]) -> &'a [u8] {
+    let pattern = match (command.spread, args) {
+        (Spread::Keyspace(Merge::Join), [_, pattern]) => Some(*pattern),
+        (Spread::Cursor, [_, _, options @ ..]) => {
+            options.as_chunks().0.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(b"MATCH")).map(|[_, value]| *value)
+        }
+        _ => None,
+    };
+    pattern.unwrap_or(b"*")
 }
 
 /// Returns the database that is selected after the queued commands have run.

@@ -91,9 +91,9 @@ pub fn replies(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     })
 }
 
-/// Returns the items of an array, a set or a push message. Other replies have none.
+/// Returns the items of an array, a set or a push message, or the names and values of a map. Other replies have none.
 pub fn items(reply: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
-    let head = number_line(reply).filter(|_| b"*~>".contains(&reply[0]));
+    let head = number_line(reply).filter(|_| b"*~>%".contains(&reply[0]));
     replies(head.map_or(&[][..], |(_, length)| &reply[length..]))
 }
 

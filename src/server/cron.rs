@@ -51,6 +51,7 @@ pub fn run(engine: &Arc<Engine>) {
         }
         engine.indexes.resume_work(engine);
         engine.registration_cleanup.remove_deferred(&engine.keyspace);
+        engine.cluster.fences.remove_overdue();
         replication_cron(engine, &config);
         engine.sample_stats();
         resident::keep_below(engine.memory.budget.resident_bytes_max());

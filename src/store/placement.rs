@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 
 use super::slot::DbIndex;
+use crate::base::glob;
 use crate::base::key_slot::{SlotId, hashed_part};
 
 /// The start of the stored form. No library and no definition of an index begins with it.
@@ -179,6 +180,12 @@ impl<'r> Placement<'r> {
             },
             Placement::Current(current, db) => current.rules.load().placement(db).slot_of_prefix(prefix),
         }
+    }
+
+    /// Returns the only slot whose keys can match `pattern`, if the start of the pattern determines it.
+    pub fn slot_of_pattern(self, pattern: &[u8]) -> Option<SlotId> {
+        let (prefix, is_whole) = glob::literal_prefix(pattern);
+        if is_whole { Some(self.slot(&prefix)) } else { self.slot_of_prefix(&prefix) }
     }
 
     pub fn in_database(self, db: DbIndex) -> Placement<'r> {

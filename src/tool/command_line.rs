@@ -130,7 +130,6 @@ mod tests {
             "cairn check x --unknown",
             "cairn log x",
             "cairn log x --slot 16384",
-            "cairn log x --slot 1 --key a",
             "cairn log x --slot 1 --from yesterday",
             "cairn restore x --to 5",
             "cairn restore x",

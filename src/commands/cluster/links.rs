@@ -13,6 +13,7 @@ use crate::engine::script::Retention;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::compile_script;
 use crate::execution::session_state;
+use crate::execution::transactions::unwatch_all;
 use crate::resp::{ReplyError, encode_command};
 
 /// After this time without MIGRATE, the move of an open slot counts as interrupted. Each of its keys is then on one node.
@@ -45,6 +46,17 @@ pub fn part(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         [b"ASKING"] => {
             cx.session.is_asking = true;
             cx.reply.ok();
+        }
+        [b"UNWATCH"] => {
+            unwatch_all(cx);
+            cx.reply.ok();
+        }
+        [b"FENCE", name] => {
+            engine.send_fence(cx.config(), name);
+            cx.reply.ok();
+        }
+        [b"AWAIT", name] => {
+            cx.session.blocked_on = Some(BlockedOn::Job(engine.cluster.fences.wait_for(name, &cx.session.handle)));
         }
         [b"SCRIPT", body] => {
             register_script(cx, compile_script(cx, body)?, Retention::Evictable);

@@ -17,14 +17,15 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::add_replica_command;
 use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::ReplyError;
+use crate::store::DbIndex;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::placement::{Placement, Rule, Rules};
-use crate::store::{DbIndex, StoredEntry};
+use crate::store::placement::{Rule, Rules};
+
+const READABLE: &str = "the value was readable under the same lock";
 
 /// A key that gets another slot.
 struct KeyMove {
     key: Vec<u8>,
-    from: SlotId,
     to: SlotId,
 }
 
@@ -84,13 +85,14 @@ fn parse_database(cx: &Cx<'_>, args: &[&[u8]]) -> Result<DbIndex, ReplyError> {
 /// `changed` is the rule in which `rules` differ from the present ones.
 fn change_rules(cx: &mut Cx<'_>, args: &[&[u8]], changed: &Rule, rules: Vec<Rule>) -> CommandResult {
     let rules = Arc::new(Rules::new(rules).ok_or_else(|| error("The prefix is too long"))?);
-    let placement = rules.placement(changed.db);
-    let moves =
-        with_database(&mut cx.keyspace, changed.db, |keyspace| find_moves(keyspace, &changed.prefix, placement))?;
-    if !cx.session.is_from_primary_or_file() {
-        let topology = cx.engine().cluster.topology().expect("cluster mode is on");
-        let is_whole = |slot: SlotId| topology.has_whole_slot(slot) && !topology.moving.leaving.contains(slot);
-        if let Some(KeyMove { key, from, to }) = moves.iter().find(|one| !is_whole(one.from) || !is_whole(one.to)) {
+    let slots: Vec<SlotId> = cx.engine().keyspace.slots_of(changed.db).with_keys.iter().collect();
+    let topology = cx.engine().cluster.topology().filter(|_| !cx.session.is_from_primary_or_file());
+    let is_whole =
+        |slot| topology.as_ref().is_none_or(|it| it.has_whole_slot(slot) && !it.moving.leaving.contains(slot));
+    let mut sources = Vec::new();
+    for from in slots {
+        let moves = find_moves(&mut cx.keyspace, from, changed, &rules)?;
+        if let Some(KeyMove { key, to }) = moves.iter().find(|one| !is_whole(from) || !is_whole(one.to)) {
             return Err(error(format!(
                 "The key \"{}\" would move from slot {} to slot {}. This shard must own both, and neither may be moving",
                 key.escape_ascii(),
@@ -98,49 +100,51 @@ fn change_rules(cx: &mut Cx<'_>, args: &[&[u8]], changed: &Rule, rules: Vec<Rule
                 to.number()
             )));
         }
+        sources.extend(moves.first().map(|_| from));
     }
     change_catalog(cx, |catalog| {
         catalog.rules = rules.clone();
         Ok(())
     })?;
-    with_database(&mut cx.keyspace, changed.db, |keyspace| move_keys(keyspace, &moves));
+    for from in sources {
+        let moves = find_moves(&mut cx.keyspace, from, changed, &rules).expect(READABLE);
+        with_database(&mut cx.keyspace, changed.db, |keyspace| move_keys(keyspace, from, &moves));
+    }
     cx.keyspace.changes += 1;
     cx.keyspace.effect = Effect::Commands(Vec::new());
     add_replica_command(cx, args);
     Ok(())
 }
 
-/// Also finds expired keys. Fails if a value cannot be read.
+/// Returns the keys that leave a slot, including expired ones. Fails if a value cannot be read.
 fn find_moves(
     keyspace: &mut CommandKeyspace<'_>,
-    prefix: &[u8],
-    placement: Placement<'_>,
+    from: SlotId,
+    changed: &Rule,
+    rules: &Rules,
 ) -> Result<Vec<KeyMove>, ReplyError> {
     let (mut moves, mut loaded, hasher) = (Vec::new(), Ok(()), keyspace.shared_keyspace().hasher());
-    for from in keyspace.shared_keyspace().slots_of(keyspace.db).with_keys.iter() {
-        let (db, mut cursor) = (keyspace.slots.slot(from).db_or_empty(keyspace.db), 0);
-        let mut visit = |entry: StoredEntry<'_>| {
-            let (key, to) = (entry.key(), placement.slot(entry.key()));
-            if key.starts_with(prefix) && to != from {
+    let (db, mut cursor) = (keyspace.slots.slot(from).db_or_empty(changed.db), 0);
+    while cursor < CURSOR_END {
+        cursor = db.scan(cursor as u32, hasher, |entry| {
+            let to = entry.key().starts_with(&changed.prefix).then(|| rules.placement(changed.db).slot(entry.key()));
+            if let Some(to) = to.filter(|to| *to != from) {
                 loaded = loaded.and(entry.load().map(drop));
-                moves.push(KeyMove { key: key.to_vec(), from, to });
+                moves.push(KeyMove { key: entry.key().to_vec(), to });
             }
-        };
-        while cursor < CURSOR_END {
-            cursor = db.scan(cursor as u32, hasher, &mut visit);
-        }
+        });
     }
     Ok(loaded.map(|()| moves)?)
 }
 
 /// The keys keep their values, expiries and access times, and cause no keyspace events.
-fn move_keys(keyspace: &mut CommandKeyspace<'_>, moves: &[KeyMove]) {
+fn move_keys(keyspace: &mut CommandKeyspace<'_>, from: SlotId, moves: &[KeyMove]) {
     let expiry_time = std::mem::replace(&mut keyspace.expiry_time, ExpiryTime::Import);
     let (events, db) = (std::mem::take(&mut keyspace.notifications.enabled_events), keyspace.db);
-    for KeyMove { key, from, to } in moves {
-        keyspace.fixed_slot = Some(*from);
-        let entry = keyspace.take(key).ok().flatten().expect("the value was readable under the same lock");
-        keyspace.add_log_effect(*from, db, &[b"DEL", key]);
+    for KeyMove { key, to } in moves {
+        keyspace.fixed_slot = Some(from);
+        let entry = keyspace.take(key).ok().flatten().expect(READABLE);
+        keyspace.add_log_effect(from, db, &[b"DEL", key]);
         keyspace.fixed_slot = Some(*to);
         if keyspace.pending_effects.are_logged() {
             keyspace.add_log_commands(rebuild_effect(entry.view(), db, key));

@@ -12,7 +12,7 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::number::parse_u64;
 use crate::base::sha1;
 use crate::cluster::Topology;
-use crate::commands::generic::scan::{ScanPage, slot_of_pattern};
+use crate::commands::generic::scan::ScanPage;
 use crate::commands::generic::scan_options::{ExtraOption, ScanOptions};
 use crate::execution::Refusal;
 use crate::execution::context::{CommandResult, Cx};
@@ -82,7 +82,7 @@ pub fn clusterscan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if cursor.zip(chosen).is_some_and(|(cursor, slot)| cursor.slot != slot) {
         return Err(ReplyError::new("ERR Cursor slot mismatch with SLOT argument"));
     }
-    let matching = options.pattern.and_then(|pattern| slot_of_pattern(cx.keyspace.placement(), pattern));
+    let matching = options.pattern.and_then(|pattern| cx.keyspace.placement().slot_of_pattern(pattern));
     let (only, mut page) = (chosen.or(matching), ScanPage::default());
     let next = match cursor {
         _ if matching.is_some() && matching != only => None,

@@ -130,7 +130,7 @@ pub fn sunsubscribe(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// Sends a published message to other servers: to the nodes of the cluster, or to the replicas. In a group, a message of
 /// `standalone-port` goes to the replicas, because some can be outside of the cluster.
 fn propagate_message(cx: &mut Cx<'_>, args: &[&[u8]], is_sharded: bool) {
-    cx.session.has_published = true;
+    (cx.session.has_published, cx.session.has_unreported_message) = (true, true);
     if (cx.is_cluster_mode() || cx.engine().cluster.is_routed()) && !cx.session.is_from_primary() {
         if !cx.denies_blocking() || cx.engine().wait_for_bus(cx.config(), &mut cx.bus_delay) {
             cx.engine().relay_message(cx.config(), &Published { channel: args[1], message: args[2], is_sharded });

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::scan::{require_complete, slot_of_pattern};
+use super::scan::require_complete;
 use super::scan_options::ScanOptions;
 use crate::base::budget::ReplyClaim;
 use crate::base::key_slot::SlotId;
@@ -26,12 +26,12 @@ const LOCKED_KEYS_MAX: u64 = 2000;
 const KEYS_PER_LOCK: usize = 500;
 
 pub fn needs_all_slots(args: &[&[u8]]) -> bool {
-    args.get(1).is_some_and(|pattern| slot_of_pattern(Placement::ByName, pattern).is_none())
+    args.get(1).is_some_and(|pattern| Placement::ByName.slot_of_pattern(pattern).is_none())
 }
 
 /// KEYS pattern
 pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let only = slot_of_pattern(cx.keyspace.placement(), args[1]);
+    let only = cx.keyspace.placement().slot_of_pattern(args[1]);
     require_complete(cx, only)?;
     let (engine, db, now_ms) = (cx.worker.engine.clone(), cx.keyspace.db, cx.keyspace.now_ms());
     let query = Query { engine, db, now_ms, pattern: args[1].to_vec() };

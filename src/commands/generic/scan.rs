@@ -7,13 +7,11 @@
 //! A refused (damaged) slot seems empty. So these commands fail if their reply could lack a key of such a slot.
 
 use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
-use crate::base::glob;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
 use crate::engine::command_keyspace::Rerun;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyWriter;
-use crate::store::Placement;
 use crate::store::entry_table::SHORT_CURSOR_BITS;
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
@@ -52,14 +50,7 @@ impl ScanCursor {
     }
 }
 
-/// Returns the only slot whose keys can match `pattern`. Returns `None` if the start of the pattern does not determine
-/// the slot.
-pub(in crate::commands) fn slot_of_pattern(placement: Placement<'_>, pattern: &[u8]) -> Option<SlotId> {
-    let (prefix, whole) = glob::literal_prefix(pattern);
-    if whole { Some(placement.slot(&prefix)) } else { placement.slot_of_prefix(&prefix) }
-}
-
-/// Fails if a refused slot could have keys of the reply. `only` is the result of [`slot_of_pattern`].
+/// Fails if a refused slot could have keys of the reply. `only` is the result of `Placement::slot_of_pattern`.
 pub(super) fn require_complete(cx: &Cx<'_>, only: Option<SlotId>) -> CommandResult {
     let slots = &cx.engine().slots;
     only.map_or_else(|| slots.require_all_intact(), |slot| slots.require_intact(slot))
@@ -102,7 +93,7 @@ impl ScanPage {
 pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let number = parse_cursor(args[1])?;
     let options = ScanOptions::parse(&args[2..], ExtraOption::Type)?;
-    let only = slot_of_pattern(cx.keyspace.placement(), options.pattern.unwrap_or(b"*"));
+    let only = cx.keyspace.placement().slot_of_pattern(options.pattern.unwrap_or(b"*"));
     let mut page = ScanPage::default();
     let next = match cx.session.is_standalone() {
         true => scan_with_fingerprint(cx, number, &options, only, &mut page),
@@ -391,7 +382,7 @@ mod tests {
 
     #[test]
     fn slot_of_a_pattern() {
-        let slot = |pattern: &str| slot_of_pattern(Placement::ByName, pattern.as_bytes());
+        let slot = |pattern: &str| crate::store::Placement::ByName.slot_of_pattern(pattern.as_bytes());
         assert_eq!(slot("{user}:*"), Some(SlotId::of_key(b"user")));
         assert_eq!(slot("a{user}*"), Some(SlotId::of_key(b"user")));
         assert_eq!(slot("plain"), Some(SlotId::of_key(b"plain")));

@@ -161,8 +161,10 @@ impl<'a> SortRequest<'a> {
 fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str, pattern: &SortPattern<'_>) -> Result<(), ReplyError> {
     let denied = |reason| Err(ReplyError::Text(format!("ERR {option} option of SORT denied {reason}").into()));
     if !cx.session.is_from_primary_or_file() && !pattern.stays_with(args[1], cx.keyspace.placement()) {
-        if cx.is_cluster_mode() || cx.sees_one_of_several_shards() {
+        if cx.is_cluster_mode() {
             return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
+        } else if cx.sees_one_of_several_shards() {
+            return denied("when its keys may be on other shards. Use a hash tag, or 'cairn cluster keep-together'");
         } else if cx.session.is_standalone() {
             cx.engine().note_undeclared_keys(cx.keyspace.db);
         }

@@ -46,6 +46,7 @@ pub static ROWS: &[CommandSpec] = &[CommandSpec::container(CommandGroup::Server,
         ),
         row("load", 2, ADMIN_FLAGS, acl::load).doc("6.0.0", "Loads all users from the ACL file.", "O(N), N: users"),
         row("log", -2, ADMIN_FLAGS, acl::log)
+            .spread(Spread::Nodes(Merge::Newest))
             .doc("6.0.0", "Shows the latest denied calls and logins, or clears this log.", "O(N), N: entries shown")
             .history(&[("7.2.0", "Entries have an ID, and the times of their creation and last update.")])
             .args(&[one_of("operation", &[integer("count"), word("reset", "RESET")]).optional()]),

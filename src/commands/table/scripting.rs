@@ -109,7 +109,7 @@ pub static ROWS: &[CommandSpec] = &[
                         .optional(),
                 ]),
             row("stats", 2, NOSCRIPT | ALLOW_BUSY, function::stats)
-                .spread(Spread::AnyShard)
+                .spread(Spread::Shards(Merge::Running))
                 .doc("7.0.0", "Describes the running function and the engines.", "O(1)")
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
         ]),

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::Catalog;
 use crate::engine::Engine;
+use crate::engine::clients::mailbox::PendingWakes;
 
 impl Engine {
     /// The caller must give the difference to the log. If the rules differ, it must also move the keys, and no other
@@ -23,8 +24,12 @@ impl Engine {
         self.replace_catalog(before.take().expect("a transaction is running"));
     }
 
-    /// Clients wait in the old slots of their keys. So blocked commands begin again, and each WATCH fails.
+    /// Clients wait in the old slots of their keys. So blocked commands begin again, each WATCH fails, and tracking
+    /// clients empty their caches.
     fn release_key_registrations(&self) {
+        if self.keyspace.is_tracking_active() {
+            self.tracking.invalidate_all(&self.clients, &mut PendingWakes::for_background());
+        }
         for client in self.clients.all() {
             client.watched.lock().flag.iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
             let blocked = client.blocked_on_keys.lock().clone();

@@ -221,6 +221,8 @@ pub struct Session {
     pub slot_reservation: Option<Box<SlotReservation>>,
     /// True if the client has ever published a message.
     pub has_published: bool,
+    /// True if a shard session has published a message of which its router does not know yet.
+    pub has_unreported_message: bool,
     /// True if requests of other clients may have arrived before the last input, and may not have run yet.
     pub may_overtake: bool,
     /// True if the running or last transaction has commands that may write.
@@ -342,6 +344,7 @@ impl Session {
             space_wait: Cell::new(None),
             slot_reservation: None,
             has_published: false,
+            has_unreported_message: false,
             may_overtake: false,
             has_writes_in_exec: false,
             reply_wait: None,

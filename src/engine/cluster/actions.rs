@@ -218,7 +218,10 @@ impl ActionRunner {
 impl Engine {
     /// Sends a message of another node to the subscribers on this node.
     pub fn deliver_published(&self, published: &Published<'_>, wakes: &mut PendingWakes) {
-        let (kind, channel, audience) = relay::unwrap(published, self.cluster.is_routed());
+        if let Some(name) = relay::fence_name(published) {
+            return self.cluster.fences.on_arrival(name);
+        }
+        let (kind, channel, audience) = relay::unwrap(published);
         self.pubsub.publish_to(audience, kind, channel, published.message, wakes);
     }
 }

@@ -87,7 +87,8 @@ impl Connection {
             return Poll::Ready(Place::Changed);
         }
         if router.is_idle() && !self.session.has_remote_watch && self.may_end_routing(router, &executor.worker.engine) {
-            router.end(&mut Client { session: &mut self.session, executor, links, waker: cx.waker() }, output);
+            let client = &mut Client { session: &mut self.session, executor, links, waker: cx.waker() };
+            router.end(client, &mut self.input, output);
             self.queue_output(output, &executor.worker);
             clear_output(output);
             self.set_routed(false);

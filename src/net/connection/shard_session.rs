@@ -15,7 +15,12 @@ impl Connection {
     /// Called before each request. No output is held or deferred.
     #[inline]
     pub(super) fn check_shard_session(&mut self, engine: &Engine) -> Poll<Place> {
-        let is_refused = matches!(self.delay, Some(RequestDelay::Leaving));
+        let is_refused = match self.delay {
+            Some(RequestDelay::Leaving) => true,
+            // The pause of a shutdown goes on after the handover.
+            Some(RequestDelay::Pause { .. }) => engine.cluster.topology().is_some_and(|topology| topology.is_replica()),
+            _ => false,
+        };
         let standalone = self.standalone();
         let is_foreign = standalone.last_write.is_foreign();
         if is_refused || !standalone.repeated.is_empty() || is_foreign && engine.persistence.is_loading() {
@@ -42,15 +47,16 @@ impl Connection {
         Poll::Ready(Place::Changed)
     }
 
-    /// Reports a new write, and gives the router room for more requests.
+    /// Reports a new write or message, and gives the router room for more requests.
     #[inline]
     pub(super) fn report_to_router(&mut self) {
         let (Some(remote), Some(standalone)) = (self.socket.remote(), &self.standalone) else { return };
         let Standalone { reported, last_write, .. } = &**standalone;
         let has_news = reported.offset != Some(last_write.offset)
             || remote.totals().0 >= reported.read_bytes + REPORTED_BYTES as u64;
-        if has_news && self.session.close_mode == CloseMode::KeepOpen {
-            self.send_to_router(SessionStatus::Busy, &[]);
+        let has_published = std::mem::take(&mut self.session.has_unreported_message);
+        if (has_news || has_published) && self.session.close_mode == CloseMode::KeepOpen {
+            self.send_to_router(if has_published { SessionStatus::Published } else { SessionStatus::Busy }, &[]);
         }
     }
 

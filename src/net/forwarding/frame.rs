@@ -49,8 +49,7 @@ pub struct Progress<'f> {
     pub status: SessionStatus,
     /// As in [`Opening`], but an empty id means that the id is unchanged.
     pub last_write: (&'f [u8], u64),
-    /// Empty if it is unchanged. A shard session has no state of its own. When it leaves, it can name the next node here:
-    /// its id, and a question mark if the router must say ASKING.
+    /// Empty if it is unchanged. A shard session has no state of its own. When it leaves, this is a `routing::Hint`.
     pub state: &'f [u8],
     /// Only with [`SessionStatus::Left`]: requests that come before the input that the forwarder keeps. For a shard
     /// session, the form in which its blocked command must run again.
@@ -67,6 +66,13 @@ pub enum SessionStatus {
     Left,
     /// The client must be closed without its remaining output.
     Killed,
+    /// Like `Busy`, and the shard session has published a message.
+    Published,
+}
+
+impl SessionStatus {
+    /// In the order of their numbers.
+    const ALL: [SessionStatus; 5] = [Self::Busy, Self::Settled, Self::Left, Self::Killed, Self::Published];
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -138,8 +144,7 @@ impl<'f> Frame<'f> {
             4 => Frame::Credit(body.number()?),
             5 => {
                 let (read_bytes, run_bytes, [status]) = (body.number()?, body.number()?, body.array()?);
-                let status = *[SessionStatus::Busy, SessionStatus::Settled, SessionStatus::Left, SessionStatus::Killed]
-                    .get(usize::from(status))?;
+                let status = *SessionStatus::ALL.get(usize::from(status))?;
                 let (last_write, state) = ((body.text()?, body.number()?), body.text()?);
                 Frame::Progress(Progress { read_bytes, run_bytes, status, last_write, state, unrun: body.0 })
             }
@@ -194,8 +199,7 @@ mod tests {
 
     fn random_frame<'f>(rng: &mut Rng, bytes: &'f [u8]) -> Frame<'f> {
         let [id, state, unrun] = [(); 3].map(|()| &bytes[..rng.below(bytes.len() as u64) as usize]);
-        let (last_write, status) =
-            ((id, rng.next_u64()), [SessionStatus::Busy, SessionStatus::Left][rng.below(2) as usize]);
+        let (last_write, status) = ((id, rng.next_u64()), SessionStatus::ALL[rng.below(5) as usize]);
         let [peer, local] = ["10.0.0.1:5", "[::1]:6379"].map(|address| address.parse().unwrap());
         match rng.below(7) {
             0 => Frame::Open(Opening { peer, local, has_tls: rng.below(2) == 0, routed_id: 7, last_write, state }),

@@ -76,6 +76,7 @@ pub struct Received {
     pub last_write: Option<(Vec<u8>, u64)>,
     pub state: Vec<u8>,
     pub unrun: Vec<u8>,
+    pub has_published: bool,
     pub end: Option<ChannelEnd>,
 }
 
@@ -83,6 +84,7 @@ impl Received {
     fn read_progress(&mut self, progress: Progress<'_>) {
         (self.read_bytes, self.run_bytes) = (progress.read_bytes, progress.run_bytes);
         self.is_busy = progress.status == SessionStatus::Busy;
+        self.has_published |= progress.status == SessionStatus::Published;
         let (id, offset) = self.last_write.get_or_insert_default();
         *offset = progress.last_write.1;
         for (new, known) in [(progress.last_write.0, id), (progress.state, &mut self.state)] {

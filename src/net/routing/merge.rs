@@ -8,7 +8,7 @@ use crate::execution::spread::Merge;
 use crate::resp::ReplyWriter;
 use crate::resp::raw_reply::{integer, is_error, items, text};
 
-/// SLOWLOG GET returns this many entries by default.
+/// SLOWLOG GET and ACL LOG return this many entries by default.
 const LOG_ENTRIES_DEFAULT: i64 = 10;
 
 /// The reply of one node.
@@ -23,13 +23,14 @@ pub(super) struct Answer<'a> {
 pub(super) fn merge(merge: Merge, args: &[&[u8]], answers: &[Answer<'_>], reply: &mut ReplyWriter<'_>) {
     let replies = answers.iter().map(|answer| answer.reply);
     let all_items = replies.clone().flat_map(items);
-    if let Some(error) = replies.clone().find(|reply| is_error(reply)) {
+    // Only the node with the script can tell why it is not killed.
+    if let Some(error) = replies.clone().filter(|reply| is_error(reply)).min_by_key(|it| it.starts_with(b"-NOTBUSY")) {
         return reply.raw(error);
     }
     match merge {
         Merge::First => reply.raw(answers[0].reply),
         Merge::Any => {
-            let found: Vec<_> = replies.filter(|reply| !matches!(*reply, b"_\r\n" | b"$-1\r\n")).collect();
+            let found: Vec<_> = replies.filter(|reply| !is_null(reply)).collect();
             reply.raw(found.get(random::below(found.len().max(1) as u64) as usize).unwrap_or(&answers[0].reply));
         }
         Merge::Sum => combine(&replies.collect::<Vec<_>>(), i64::saturating_add, reply),
@@ -45,13 +46,29 @@ pub(super) fn merge(merge: Merge, args: &[&[u8]], answers: &[Answer<'_>], reply:
         Merge::Union => write_array(all_items.collect::<BTreeSet<_>>().iter().copied(), reply),
         Merge::Patterns => reply.integer(all_items.collect::<BTreeSet<_>>().len() as i64),
         Merge::Lines => reply.verbatim("txt", replies.filter_map(text).collect::<Vec<_>>().concat()),
+        Merge::Running => {
+            let is_running = |reply: &&[u8]| field(reply, b"running_script").is_some_and(|script| !is_null(script));
+            reply.raw(replies.clone().find(is_running).unwrap_or(answers[0].reply));
+        }
+        // ACL LOG RESET
+        Merge::Newest if !answers[0].reply.starts_with(b"*") => reply.raw(answers[0].reply),
         Merge::Newest => {
             let count = args.get(2).and_then(|count| parse_i64(count)).unwrap_or(LOG_ENTRIES_DEFAULT);
             let mut entries: Vec<_> = all_items.collect();
-            entries.sort_by_cached_key(|entry| std::cmp::Reverse(items(entry).nth(1).and_then(integer)));
+            let time_of = |entry| field(entry, b"timestamp-last-updated").or_else(|| items(entry).nth(1));
+            entries.sort_by_cached_key(|entry| std::cmp::Reverse(time_of(entry).and_then(integer)));
             write_array(entries.into_iter().take(usize::try_from(count).unwrap_or(usize::MAX)), reply);
         }
     }
+}
+
+fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"_\r\n" | b"$-1\r\n" | b"*-1\r\n")
+}
+
+/// Returns the value that follows a name in a map or an array.
+fn field<'a>(reply: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    items(reply).zip(items(reply).skip(1)).step_by(2).find(|(item, _)| text(item) == Some(name)).map(|(_, value)| value)
 }
 
 fn write_array<'a>(items: impl Iterator<Item = &'a [u8]> + Clone, reply: &mut ReplyWriter<'_>) {
@@ -101,6 +118,8 @@ mod tests {
             (Merge::ByKey, "*2 $1 a $-1", "*1 *1 :7", "*3 $1 a *1 :7 $-1"),
             (Merge::Union, "*1 $1 a", "*2 $1 b $1 a", "*2 $1 a $1 b"),
             (Merge::Patterns, "*1 $1 a", "*2 $1 b $1 a", ":2"),
+            (Merge::Any, "-NOTBUSY", "-UNKILLABLE", "-UNKILLABLE"),
+            (Merge::Running, "%1 $14 running_script _", "%1 $14 running_script :1", "%1 $14 running_script :1"),
             (Merge::Lines, "$1 a", "$2 bc", "$3 abc"),
             (Merge::Newest, "*2 *2 :1 :30 *2 :0 :10", "*1 *2 :9 :20", "*2 *2 :1 :30 *2 :9 :20"),
         ] {

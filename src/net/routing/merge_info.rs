@@ -10,7 +10,7 @@ use crate::base::number::format_bytes;
 use crate::resp::{ReplyWriter, raw_reply};
 
 const OF_ALL_NODES: [&str; 3] = ["connected_clients", "blocked_clients", "pubsub_clients"];
-const OF_PRIMARIES: [&str; 13] = [
+const OF_PRIMARIES: [&str; 14] = [
     "used_memory",
     "used_memory_rss",
     "used_memory_peak",
@@ -19,6 +19,7 @@ const OF_PRIMARIES: [&str; 13] = [
     "used_memory_dataset",
     "maxmemory",
     "total_commands_processed",
+    "total_error_replies",
     "instantaneous_ops_per_sec",
     "expired_keys",
     "evicted_keys",
@@ -26,6 +27,8 @@ const OF_PRIMARIES: [&str; 13] = [
     "keyspace_misses",
 ];
 const KEYSPACE: &str = "# Keyspace";
+/// The headings of sections with lines such as `cmdstat_get:calls=1,usec=2`, each with the start of its lines.
+const TABLES: [(&str, &str); 2] = [("# Commandstats", "cmdstat_"), ("# Errorstats", "errorstat_")];
 
 #[derive(Default)]
 struct Database {
@@ -50,6 +53,32 @@ fn database_of(line: &[u8]) -> Option<(u64, [u64; 4])> {
     let (name, value) = field(line).filter(|(_, value)| value.starts_with("keys="))?;
     let numbers: Option<Vec<u64>> = value.split(',').map(|item| item.split_once('=')?.1.parse().ok()).collect();
     Some((name.strip_prefix("db")?.parse().ok()?, numbers?.try_into().ok()?))
+}
+
+/// Returns the lines of all primaries that begin with `start`. Lines with the same name become one.
+fn add_rows(answers: &[Answer<'_>], start: &str) -> Vec<String> {
+    let mut rows = BTreeMap::<&str, Vec<(&str, f64)>>::new();
+    let lines = answers.iter().filter(|answer| answer.is_primary).flat_map(lines_of).filter_map(field);
+    for (name, columns) in lines.filter(|(name, _)| name.starts_with(start)) {
+        let row = rows.entry(name).or_default();
+        for (column, value) in columns.split(',').filter_map(|item| item.split_once('=')) {
+            let value = value.parse().unwrap_or(0.0);
+            match row.iter_mut().find(|(known, _)| *known == column) {
+                Some((_, sum)) => *sum = if column.ends_with("_max") { sum.max(value) } else { *sum + value },
+                None => row.push((column, value)),
+            }
+        }
+    }
+    let write_row = |(name, row): (&str, Vec<(&str, f64)>)| {
+        let sum_of = |wanted| row.iter().find(|(column, _)| *column == wanted).map_or(0.0, |(_, sum)| *sum);
+        let write_column = |(column, sum): &(&str, f64)| match *column {
+            "usec_per_call" => format!("{column}={:.2}", sum_of("usec") / sum_of("calls").max(1.0)),
+            _ if sum.fract() > 0.0 => format!("{column}={sum:.2}"),
+            _ => format!("{column}={sum}"),
+        };
+        format!("{name}:{}", row.iter().map(write_column).collect::<Vec<_>>().join(","))
+    };
+    rows.into_iter().map(write_row).collect()
 }
 
 pub(super) fn has_keyspace(answers: &[Answer<'_>]) -> bool {
@@ -87,7 +116,13 @@ pub(super) fn merge(answers: &[Answer<'_>], is_covered: bool, reply: &mut ReplyW
                         .as_bytes(),
                 );
             }
-        } else if line != KEYSPACE.as_bytes() && database_of(line).is_none() {
+        } else if let Some((_, start)) = TABLES.iter().find(|(heading, _)| line == heading.as_bytes()) {
+            write(line);
+            add_rows(answers, start).iter().for_each(|row| write(row.as_bytes()));
+        } else if line != KEYSPACE.as_bytes()
+            && database_of(line).is_none()
+            && !TABLES.iter().any(|(_, start)| name.starts_with(start))
+        {
             write(line);
         }
     }

@@ -66,7 +66,7 @@ pub struct Client<'c> {
 /// A request whose client has no reply yet.
 struct Pending {
     command: &'static Command,
-    /// Its length in the input.
+    /// Its length in the input. 0 for the wait for a fence, which is no request of the client.
     len: usize,
     parts: SmallVec<[Part; 1]>,
     /// False if there is one part, whose reply is the reply of the request.
@@ -152,6 +152,8 @@ pub struct Router {
     /// The slots of the watched keys, each with the node that watches it.
     watches: Vec<(SlotId, NodeId)>,
     writes: Vec<ShardWrites>,
+    /// The node that has published the last messages of the client. They may still be on their way to other nodes.
+    publisher: Option<NodeId>,
     /// Push messages of the shards. They wait until the client has all earlier replies of their shard.
     messages: Vec<u8>,
 }
@@ -178,6 +180,7 @@ impl Router {
             has_run_here: true,
             watches: Vec::new(),
             writes: Vec::new(),
+            publisher: None,
             messages: Vec::new(),
         }
     }
@@ -233,7 +236,7 @@ impl Router {
             self.watches.clear();
             for route in self.routes.iter_mut().flatten() {
                 if std::mem::take(&mut route.is_watching) {
-                    route.push_command(&[b"UNWATCH"], Expected::Discarded);
+                    route.push_command(&[b"CLUSTER", b"PART", b"UNWATCH"], Expected::Discarded);
                 }
             }
         }
@@ -318,12 +321,21 @@ impl Router {
         }
     }
 
-    /// Ends all shard sessions. Appends the last messages to `output`.
-    pub fn end(&mut self, client: &mut Client<'_>, output: &mut Vec<u8>) {
+    /// Ends all shard sessions. Leaves only the requests that have not run in `input`, and appends the last messages to
+    /// `output`.
+    pub fn end(&mut self, client: &mut Client<'_>, input: &mut Vec<u8>, output: &mut Vec<u8>) {
+        assert!(self.is_idle(), "no request is on its way");
+        self.remove_answered(input);
         for route in std::mem::take(&mut self.routes).into_iter().flatten() {
             self.forget_route(client.session, *route);
         }
         self.deliver_messages(client, output);
+    }
+
+    /// Removes the requests that have their replies from the input.
+    fn remove_answered(&mut self, input: &mut Vec<u8>) {
+        input.drain(..self.input_start);
+        self.input_end -= std::mem::take(&mut self.input_start);
     }
 
     /// Records that the first request cannot go on now. The pauses grow during a long wait.

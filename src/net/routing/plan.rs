@@ -142,7 +142,7 @@ impl Router {
     }
 
     /// Returns `first`, and then the other nodes with `standalone-port` or slots. Only this node must answer.
-    fn all_nodes(&self, first: NodeIndex) -> Targets {
+    pub(super) fn all_nodes(&self, first: NodeIndex) -> Targets {
         let (topology, myself) = (&*self.topology, self.topology.myself());
         let is_asked = |node: &NodeIndex| {
             let known = &topology.nodes()[usize::from(*node)];

@@ -45,8 +45,7 @@ impl Router {
             self.pending.shrink_to(KEPT_PENDING_MAX);
         }
         if 2 * self.input_start >= input.len() {
-            input.drain(..self.input_start);
-            self.input_end -= std::mem::take(&mut self.input_start);
+            self.remove_answered(input);
         }
         self.read_idle_routes(client);
         let has_replies = |first: &Pending| first.parts.iter().any(|part| !part.replies.is_empty());
@@ -78,7 +77,9 @@ impl Router {
             return Ok(false);
         }
         let first = &mut self.pending[0];
-        if first.parts.iter().all(|part| matches!(part.state, PartState::Answered | PartState::Dropped)) {
+        if first.len == 0 {
+            return Ok(true);
+        } else if first.parts.iter().all(|part| matches!(part.state, PartState::Answered | PartState::Dropped)) {
             let request = &input[self.input_start..][..first.len];
             let reply = &mut ReplyWriter::new(output, client.session.protocol);
             if !first.parts.is_empty() && write_reply(first, request, self.topology.primaries().len(), reply) {
@@ -181,7 +182,10 @@ impl Router {
     #[inline]
     fn finish_first(&mut self, client: &mut Client<'_>, input: &[u8], output: &mut Vec<u8>, start: usize) {
         let first = self.pending.pop_front().expect("a request is pending");
-        if first.is_alone {
+        if first.command.has(RUNS_QUEUE) {
+            self.explain_abort(&first, output, start);
+        }
+        if first.is_alone && first.len > 0 {
             self.follow_reply(client, &first, &input[self.input_start..][..first.len], &output[start..]);
         }
         if first.is_silent {
@@ -189,6 +193,15 @@ impl Router {
         }
         self.input_start += first.len;
         self.stall = None;
+    }
+
+    /// If a shard has refused to queue a command, adds its reason to the reply of EXEC, which begins at `start`.
+    fn explain_abort(&mut self, exec: &Pending, output: &mut Vec<u8>, start: usize) {
+        let [Part { state: PartState::Sent(node), .. }] = exec.parts[..] else { return };
+        let route = self.routes[usize::from(node)].as_mut().expect("a route with requests stays");
+        if let [b'-', reason @ ..] = &std::mem::take(&mut route.queue_error)[..] {
+            output.splice(start.., [b"-EXECABORT Transaction discarded because of: ", reason].concat());
+        }
     }
 
     /// Changes the session as the request has changed a shard session.
@@ -228,6 +241,9 @@ impl Router {
     fn read_idle_routes(&mut self, client: &mut Client<'_>) {
         for node in 0..self.routes.len() {
             let Some(route) = &mut self.routes[node] else { continue };
+            if route.take_publication() {
+                self.publisher = Some(route.node_id);
+            }
             if route.read(None, &mut self.messages).is_ready() && route.awaited_count() == 0 {
                 let route = self.routes[node].take().expect("it was just read");
                 self.forget_route(client.session, *route);

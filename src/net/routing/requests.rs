@@ -11,6 +11,7 @@ use smallvec::{SmallVec, smallvec};
 use super::plan::{Call, NoPlan, Target, Targets};
 use super::route::{Expected, Route};
 use super::{Client, Hint, Part, PartState, Pending, Resend, Router, ShardWrites, listens};
+use crate::base::random;
 use crate::cluster::topology::NodeIndex;
 use crate::engine::clients::session::ReplyMode;
 use crate::engine::clients::{ClientHandle, flag};
@@ -19,7 +20,7 @@ use crate::engine::{Session, Worker};
 use crate::execution::acl_check;
 use crate::execution::registry::{self, Command, CommandId};
 use crate::execution::scripts::{self, ScriptRef};
-use crate::execution::spec::{BLOCKING, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use crate::execution::spec::{BLOCKING, PUBLISHES, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::execution::spread::{self, KeyGroups, Merge, Spread};
 use crate::resp::parser::{self, Parsed, RequestLimits};
 use crate::resp::{ReplyWriter, encode_command};
@@ -55,8 +56,8 @@ impl Router {
             match self.route_arrays(client, input) {
                 Ok(Next::RunHere) if !self.pending.is_empty() => return Next::Wait,
                 Ok(Next::RunHere) => {
-                    input.drain(..self.input_start);
-                    (self.input_start, self.input_end, self.needed, self.has_run_here) = (0, 0, 0, true);
+                    self.remove_answered(input);
+                    (self.needed, self.has_run_here) = (0, true);
                     return Next::RunHere;
                 }
                 Ok(next) => return next,
@@ -189,13 +190,55 @@ impl Router {
         };
         resend.inspect(|resend| self.follow_hint(&mut targets, resend.hint));
         let is_whole = targets.len() == 1 && !is_for_all(command);
-        if !self.may_follow_earlier(command, &targets, is_whole) {
+        if !self.may_follow_earlier(command, &targets, is_whole)
+            || self.publisher.is_some() && self.begin_fence(client, command, targets[0].node)
+        {
             return false;
         } else if !self.are_ready(client, &mut targets) {
             return self.wait_for_node();
         }
         pending.is_merged = !is_whole;
         pending.parts = targets.into_iter().map(|target| self.send_part(client, call, target, is_whole)).collect();
+        true
+    }
+
+    /// Returns true if a request for `node` must wait, because its messages could overtake those of another node.
+    #[cold]
+    fn begin_fence(&mut self, client: &mut Client<'_>, command: &'static Command, node: NodeIndex) -> bool {
+        let publishes = |command: &Command| command.has(PUBLISHES | RUNS_SCRIPT);
+        let may_publish =
+            publishes(command) || command.has(RUNS_QUEUE) && queued_calls(client.session).any(|(it, _)| publishes(it));
+        let last = self.publisher.filter(|_| may_publish && !self.is_recovering);
+        let Some(last) = last.and_then(|id| self.topology.index_of(id)).filter(|last| *last != node) else {
+            return false;
+        };
+        let mut others = self.all_nodes(last);
+        others.retain(|target| {
+            target.is_optional = true;
+            target.node != last
+        });
+        if !self.are_ready(client, &mut others) {
+            return !self.wait_for_node();
+        }
+        self.publisher = None;
+        let Some(route) = self.routes[usize::from(last)].as_mut().filter(|route| route.is_open()) else { return false };
+        let name = random::hex_id(8).into_bytes();
+        route.push_command(&[b"CLUSTER", b"PART", b"FENCE", &name], Expected::Discarded);
+        let wait = |Target { node, .. }| {
+            self.prepare_route(client, node).push_command(&[b"CLUSTER", b"PART", b"AWAIT", &name], Expected::Awaited);
+            Part { state: PartState::Sent(node), missing_replies: 1, is_optional: true, ..Part::default() }
+        };
+        let parts = others.into_iter().map(wait).collect();
+        self.pending.push_back(Pending {
+            command,
+            len: 0,
+            parts,
+            is_merged: true,
+            is_silent: true,
+            is_alone: true,
+            repeats: 0,
+        });
+        client.waker.wake_by_ref();
         true
     }
 
@@ -303,7 +346,7 @@ impl Router {
         match command.spread {
             _ if command.has(RUNS_QUEUE) => {
                 route.push_command(&[b"MULTI"], Expected::Discarded);
-                queued_calls(client.session).for_each(|(_, args)| route.push_command(&args, Expected::Discarded));
+                queued_calls(client.session).for_each(|(_, args)| route.push_command(&args, Expected::Queued));
                 route.push_request(bytes);
             }
             _ if is_whole => route.push_request(bytes),

@@ -21,6 +21,8 @@ pub(super) enum Expected {
     /// A part of a request waits for it.
     Awaited,
     Discarded,
+    /// The reply to a command of a transaction, before EXEC. Only the first error is kept.
+    Queued,
     /// The client must then empty its cache.
     Invalidating,
 }
@@ -33,6 +35,8 @@ pub(super) struct Route {
     pub state_version: u64,
     pub is_watching: bool,
     pub has_written: bool,
+    /// The first error in place of QUEUED.
+    pub queue_error: Vec<u8>,
     /// The ids of the scripts that the node has got through this route.
     known_scripts: Vec<u64>,
     /// The last write that the opening has named.
@@ -61,6 +65,7 @@ impl Route {
             state_version: 0,
             is_watching: false,
             has_written: false,
+            queue_error: Vec::new(),
             known_scripts: Vec::new(),
             opened_after: None,
             unsent: Vec::new(),
@@ -91,6 +96,12 @@ impl Route {
     #[inline]
     pub fn has_ended(&self) -> bool {
         self.channel.received().end.is_some()
+    }
+
+    /// Returns true if the shard session has published a message since the last call.
+    #[inline]
+    pub fn take_publication(&self) -> bool {
+        std::mem::take(&mut self.channel.received().has_published)
     }
 
     pub fn awaited_count(&self) -> usize {
@@ -201,7 +212,10 @@ impl Route {
                 (None, _) => Some(&mut *messages),
                 (Some(Expected::Awaited), None) => return Poll::Pending,
                 (Some(Expected::Awaited), reply) => reply,
-                (Some(Expected::Discarded | Expected::Invalidating), _) => None,
+                (Some(Expected::Queued), _) if *first == b'-' && self.queue_error.is_empty() => {
+                    Some(&mut self.queue_error)
+                }
+                (Some(Expected::Discarded | Expected::Queued | Expected::Invalidating), _) => None,
             };
             let length = match self.scanner.scan(bytes) {
                 Scanned::Complete(length) => length,
@@ -231,7 +245,7 @@ impl Route {
                     return Poll::Ready(Ok(()));
                 }
                 Some(Expected::Invalidating) => messages.extend_from_slice(INVALIDATE_ALL),
-                Some(Expected::Discarded) | None => {}
+                Some(Expected::Discarded | Expected::Queued) | None => {}
             }
         }
         received.end.map_or(Poll::Pending, |end| Poll::Ready(Err(end)))

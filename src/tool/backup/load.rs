@@ -82,7 +82,7 @@ pub fn run(
         primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
     }
     let mut status = source.print_warnings();
-    if let Some(key) = source.cross_slot_series()
+    if let Some(key) = primaries.first().and_then(|primary| source.cross_slot_series(&primary.rules))
         && is_cluster
         && !is_group(&mut primaries)?
     {

@@ -18,7 +18,7 @@ use crate::base::{clock, glob};
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::persistence::catalog::{load_index, load_rules};
-use crate::rdb::key_slots::KeySlots;
+use crate::rdb::key_slots::{KeySlots, placement_in};
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::store::placement::Rules;
 use crate::store::series::series_of;
@@ -156,8 +156,11 @@ impl Source {
     }
 
     /// Returns a time series that has a rule for a key in another slot. Both keys of a rule must name each other.
-    pub fn cross_slot_series(&self) -> Option<&[u8]> {
-        self.rules_in_sources.intersection(&self.rules_in_destinations).next().map(|(_, source, _)| &source[..])
+    pub fn cross_slot_series(&self, rules: &Rules) -> Option<&[u8]> {
+        let is_split = |(db, source, destination): &&(u64, Vec<u8>, Vec<u8>)| {
+            placement_in(rules, *db).slot(source) != placement_in(rules, *db).slot(destination)
+        };
+        self.rules_in_sources.intersection(&self.rules_in_destinations).find(is_split).map(|(_, source, _)| &source[..])
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), ToolError> {

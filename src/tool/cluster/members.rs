@@ -103,12 +103,16 @@ pub fn add(
             format!("{primary} is not the id of a working primary. See: cairn cluster status {}", node.node).into()
         );
     }
-    // A replica gets the functions from its primary.
+    // A replica gets the functions and the rules from its primary.
     if replica_of.is_none()
         && let Some(primary) = members.iter().find(|member| member.slot_count() > 0)
     {
-        functions::copy(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
+        let source = &mut Client::connect(&primary.address, &node.credentials)?;
+        functions::copy(source, &mut new)?;
         mark::remove(&mut new)?;
+        if own.has_standalone_port() {
+            rules::copy(source, &mut new)?;
+        }
     }
     let address = new.peer()?;
     client.run(&[
@@ -132,9 +136,6 @@ pub fn add(
         Ok(reports.iter().flatten().all(|report| report.view.iter().any(is_known)))
     })
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
-    if replica_of.is_none() {
-        rules::copy(&mut client, &mut new)?;
-    }
     println!("{new_node} is part of the cluster, with the id {id}.");
     if let Some(arguments) = rebalance {
         return rebalance_when_ready(node, &mut new, arguments);

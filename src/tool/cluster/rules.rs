@@ -20,6 +20,9 @@ const WAIT_MS: &str = "5000";
 /// A change moves all its keys before the reply.
 const REPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
+/// A change with more keys than this needs --force.
+const QUICK_KEYS_MAX: usize = 500_000;
+
 #[derive(Args)]
 pub struct RuleArguments {
     /// The database of the keys. Without this option, the command lists the rules
@@ -31,6 +34,9 @@ pub struct RuleArguments {
     /// Remove the rule
     #[arg(long, requires = "db")]
     remove: bool,
+    /// Go on even if so many keys match that the clients must wait for seconds
+    #[arg(long, requires = "db")]
+    force: bool,
 }
 
 /// A node that is no replica. It needs the rules even without slots, to route requests.
@@ -42,6 +48,9 @@ struct Member {
 
 pub fn run(node: &NodeArguments, arguments: &RuleArguments) -> Result<ToolStatus, ToolError> {
     let prefix = arguments.prefix.as_encoded_bytes();
+    if let Some(db) = arguments.db.filter(|_| !arguments.force) {
+        require_quick_change(&mut connect(&node.node, &node.credentials)?, db, prefix, arguments.remove)?;
+    }
     match arguments.db {
         None => print_rules(&mut Client::to_node(node)?)?,
         Some(db) if arguments.remove => remove(&node.node, &node.credentials, db, prefix)?,
@@ -51,6 +60,20 @@ pub fn run(node: &NodeArguments, arguments: &RuleArguments) -> Result<ToolStatus
         }
     }
     Ok(ToolStatus::Intact)
+}
+
+fn require_quick_change(members: &mut [Member], db: DbIndex, prefix: &[u8], is_removal: bool) -> Result<(), ToolError> {
+    for member in members.iter_mut().filter(|member| member.view.slot_count() > 0) {
+        if member.find(db, prefix).is_some() == is_removal && member.has_more_keys(db, prefix, QUICK_KEYS_MAX)? {
+            return Err(format!(
+                "more than {QUICK_KEYS_MAX} keys match. While they change their slot, all clients of {} wait for seconds, \
+                 and each node of its shard needs 100 more bytes for each key. To go on, add --force",
+                member.view.address
+            )
+            .into());
+        }
+    }
+    Ok(())
 }
 
 fn print_rules(client: &mut Client) -> Result<(), ToolError> {
@@ -85,7 +108,7 @@ pub fn read(client: &mut Client) -> Result<Rules, ToolError> {
 pub(super) fn copy(from: &mut Client, to: &mut Client) -> Result<(), ToolError> {
     let (wanted, old) = (read(from)?, read(to)?);
     old.all().iter().filter(|rule| !wanted.all().contains(rule)).try_for_each(|rule| send_removal(to, rule))?;
-    wanted.all().iter().try_for_each(|rule| send_rule(to, rule))
+    wanted.all().iter().filter(|rule| !old.all().contains(rule)).try_for_each(|rule| send_rule(to, rule))
 }
 
 fn send_rule(client: &mut Client, Rule { db, prefix, slot }: &Rule) -> Result<(), ToolError> {
@@ -112,15 +135,17 @@ impl Member {
         self.rules.of_database(db).iter().find(|rule| rule.prefix == prefix).cloned()
     }
 
-    fn has_key(&mut self, db: DbIndex, prefix: &[u8]) -> Result<bool, ToolError> {
+    /// Returns true if more than `limit` keys match.
+    fn has_more_keys(&mut self, db: DbIndex, prefix: &[u8], limit: usize) -> Result<bool, ToolError> {
         self.client.run(&["SELECT", &db.to_string()])?;
-        let (pattern, mut cursor) = ([&glob::escape(prefix)[..], b"*"].concat(), b"0".to_vec());
+        let (pattern, mut cursor, mut count) = ([&glob::escape(prefix)[..], b"*"].concat(), b"0".to_vec(), 0);
         loop {
             let reply = self.client.run(&[&b"SCAN"[..], &cursor, b"MATCH", &pattern, b"COUNT", b"1000"])?;
             let [next, keys] = reply.items() else { return Err("unexpected reply to SCAN".into()) };
             cursor = next.as_bytes().unwrap_or(b"0").to_vec();
-            if !keys.items().is_empty() || cursor == b"0" {
-                return Ok(!keys.items().is_empty());
+            count += keys.items().len();
+            if count > limit || cursor == b"0" {
+                return Ok(count > limit);
             }
         }
     }
@@ -159,7 +184,7 @@ fn choose_slot(members: &mut [Member], db: DbIndex, prefix: &[u8]) -> Result<Rul
     let slot = SlotId::of_key(&[format!("{db}:").as_bytes(), prefix].concat());
     let (mut rule, mut holders) = (Rule { db, prefix: prefix.into(), slot }, Vec::new());
     for member in members.iter_mut().filter(|member| member.view.slot_count() > 0) {
-        if member.has_key(db, prefix)? {
+        if member.has_more_keys(db, prefix, 0)? {
             holders.push(member.view.slot_set());
         }
     }

@@ -88,6 +88,22 @@ fn no_write_is_lost_or_runs_twice_when_primaries_stop_or_die() {
 }
 
 #[test]
+fn a_primary_that_stops_closes_no_connection_of_another_node() {
+    let mut nodes = start_shards("gggg", &[]);
+    let (mut client, is_over) = (nodes[1].standalone(), AtomicBool::new(false));
+    check(&mut client, "SET b 0\nWAIT 1 0 => :1");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let counts = (1..).take_while(|_| !is_over.load(Ordering::Relaxed));
+            counts.for_each(|count| assert_eq!(client.run("INCR b"), Reply::Integer(count)));
+        });
+        let _end = SetOnDrop(&is_over);
+        nodes[0].server.terminate();
+    });
+    assert!(nodes[3].is_primary());
+}
+
+#[test]
 fn clients_learn_what_a_failover_has_lost() {
     let mut nodes = start_shards("gggg", &[]);
     let [mut watcher, mut cache, mut worker, mut writer] = [1, 1, 2, 2].map(|at| nodes[at].standalone());

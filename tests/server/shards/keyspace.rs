@@ -23,6 +23,7 @@ fn each_node_serves_all_keys() {
             INFO keyspace                   => contains "db0:keys=3,expires=0"
             KEYS [a]                        => ["a"]
             RENAME a b                      => contains "CROSSSLOT"
+            EVAL "return redis.call('keys', '{b}*')" 1 b => []
             MSETNX a 1 b 2                  => contains "CROSSSLOT"
             MULTI
             INCR a
@@ -163,6 +164,26 @@ fn subscribers_get_each_message_and_event_once() {
     }
     subscribers.clear();
     wait_until("no subscriber is left", || writer.run("PUBLISH news x") == Reply::Integer(0));
+}
+
+#[test]
+fn the_messages_of_a_client_keep_their_order_across_shards() {
+    let nodes = start_shards("gggg", &[]);
+    let (mut subscribers, mut writer) = ([0, 3].map(|at| nodes[at].standalone()), nodes[1].standalone());
+    subscribers.iter_mut().for_each(|subscriber| check(subscriber, "SUBSCRIBE news"));
+    for number in 0..600 {
+        let key = KEYS[number / 3 % 3];
+        let lines = match number % 3 {
+            0 => format!("MULTI\r\nSET {key} 1\r\nPUBLISH news {number}\r\nEXEC\r\n"),
+            1 => format!("EVAL \"redis.call('publish', 'news', ARGV[1])\" 1 key{number} {number}\r\n"),
+            _ => format!("PUBLISH news {number}\r\n"),
+        };
+        writer.send(lines.as_bytes());
+    }
+    for subscriber in &mut subscribers {
+        (0..600).for_each(|number| assert_eq!(subscriber.reply().items()[2], Reply::bulk(&number.to_string())));
+    }
+    (0..1200).for_each(|_| assert!(!writer.reply().is_error()));
 }
 
 #[test]

@@ -79,6 +79,9 @@ fn the_keys_of_a_rule_stay_together_through_a_move_and_a_restore() {
     assert_eq!(begin_move(&nodes[owner], &nodes[(owner + 1) % 3], &format!("{slot} {slot}")), Reply::ok());
     assert_eq!(wait_for_end(&nodes[owner]), "success");
     nodes.iter().for_each(use_together);
+    keep_together(&nodes[0], &["--db", "2", "--prefix", "job:"]).expect(0, "job:");
+    check(&mut client, "SELECT 2\nEVAL \"return redis.call('scan', 0, 'match', 'job:*')\" 0 => [\"0\" []]");
+    check(&mut client, "MULTI\nKEYS job:1*\nEXEC => [[]]");
     backup(&directory.text("backup"), &nodes[0].server, &[]).expect(0, "6 keys");
     let others = start_shards("ggg", &[]);
     restore(&directory.text("backup"), &others[0].server, &[]).expect(0, "Restored 6 keys");

@@ -21,8 +21,26 @@ fn the_rights_of_the_user_hold_on_each_shard() {
         MGET a b                => ["1" "1"]
         AUTH other
         INCR a                  => :2
+        ACL LOG                 => [_ _]
+        INFO errorstats         => contains "errorstat_NOPERM:count=2"
+        INFO commandstats       => contains "cmdstat_mget:calls=2,"
+        ACL LOG RESET           => +OK
+        ACL LOG                 => []
         "#,
     );
+}
+
+#[test]
+fn a_transaction_needs_no_further_rights_and_names_the_reason_of_its_abort() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, mut other) = (nodes[0].standalone(), nodes[1].standalone());
+    check(&mut other, "ACL SETUSER app on >secret ~* +set +watch +multi +exec +discard");
+    client.wait_for("AUTH app secret", &Reply::ok());
+    check(&mut client, "WATCH a\nMULTI\nDISCARD\nSET {a}other 1");
+    check(&mut other, "SET a 5");
+    check(&mut client, "MULTI\nSET a 1\nEXEC => [+OK]");
+    check(&mut nodes[2].server.client(), "CONFIG SET maxmemory 1");
+    check(&mut client, "MULTI\nSET a 2\nEXEC => contains \"because of: OOM\"");
 }
 
 #[test]
