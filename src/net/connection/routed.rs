@@ -55,6 +55,10 @@ impl Connection {
         shared.executor.worker.refresh();
         let place = self.drive(cx, shared, &mut router);
         router.send();
+        if !matches!(place, Poll::Ready(Place::Here)) {
+            // The rest of the input runs on shards, so the messages of other clients must not wait for it here.
+            self.delayed_input = None;
+        }
         if self.session.is_routed && self.session.close_mode == CloseMode::KeepOpen {
             let (bytes, standalone) = (router.collected_bytes(), self.standalone());
             standalone.router = Some(router);

@@ -37,6 +37,7 @@ impl Connection {
         if self.unsent.len() > 0 {
             return Poll::Pending;
         }
+        self.report_to_router();
         let hint = match self.session.next_node.take().map(|next| *next) {
             Some((id, is_asking)) => Hint::Node { id, is_asking },
             None if engine.cluster.topology().is_some_and(|topology| topology.has_open_slot()) => Hint::OpenSlot,

@@ -175,7 +175,8 @@ impl Router {
         } else {
             self.note_stall();
         }
-        self.pending.push_front(first);
+        // The request may have begun a fence.
+        self.pending.insert(self.pending.iter().take_while(|pending| pending.len == 0).count(), first);
     }
 
     /// Removes the first request, whose reply begins at `start`.

@@ -208,36 +208,32 @@ impl Router {
         let publishes = |command: &Command| command.has(PUBLISHES | RUNS_SCRIPT);
         let may_publish =
             publishes(command) || command.has(RUNS_QUEUE) && queued_calls(client.session).any(|(it, _)| publishes(it));
-        let last = self.publisher.filter(|_| may_publish && !self.is_recovering);
+        let last = self.publisher.filter(|_| may_publish);
         let Some(last) = last.and_then(|id| self.topology.index_of(id)).filter(|last| *last != node) else {
             return false;
         };
         let mut others = self.all_nodes(last);
-        others.retain(|target| {
-            target.is_optional = true;
-            target.node != last
-        });
+        others.iter_mut().for_each(|target| target.is_optional = true);
         if !self.are_ready(client, &mut others) {
             return !self.wait_for_node();
         }
         self.publisher = None;
-        let Some(route) = self.routes[usize::from(last)].as_mut().filter(|route| route.is_open()) else { return false };
-        let name = random::hex_id(8).into_bytes();
-        route.push_command(&[b"CLUSTER", b"PART", b"FENCE", &name], Expected::Discarded);
+        if others.first().is_none_or(|first| first.node != last) {
+            return false;
+        }
+        let (name, last) = (random::hex_id(8).into_bytes(), others.remove(0).node);
+        self.prepare_route(client, last).push_command(&[b"CLUSTER", b"PART", b"FENCE", &name], Expected::Discarded);
         let wait = |Target { node, .. }| {
             self.prepare_route(client, node).push_command(&[b"CLUSTER", b"PART", b"AWAIT", &name], Expected::Awaited);
             Part { state: PartState::Sent(node), missing_replies: 1, is_optional: true, ..Part::default() }
         };
         let parts = others.into_iter().map(wait).collect();
-        self.pending.push_back(Pending {
-            command,
-            len: 0,
-            parts,
-            is_merged: true,
-            is_silent: true,
-            is_alone: true,
-            repeats: 0,
-        });
+        let fence = Pending { command, len: 0, parts, is_merged: true, is_silent: true, is_alone: true, repeats: 0 };
+        if self.is_recovering {
+            self.pending.push_front(fence)
+        } else {
+            self.pending.push_back(fence)
+        }
         client.waker.wake_by_ref();
         true
     }

@@ -167,23 +167,41 @@ fn subscribers_get_each_message_and_event_once() {
 }
 
 #[test]
-fn the_messages_of_a_client_keep_their_order_across_shards() {
+fn the_messages_of_a_client_keep_their_order_across_shards_and_moves() {
     let nodes = start_shards("gggg", &[]);
     let (mut subscribers, mut writer) = ([0, 3].map(|at| nodes[at].standalone()), nodes[1].standalone());
     subscribers.iter_mut().for_each(|subscriber| check(subscriber, "SUBSCRIBE news"));
-    for number in 0..600 {
-        let key = KEYS[number / 3 % 3];
-        let lines = match number % 3 {
-            0 => format!("MULTI\r\nSET {key} 1\r\nPUBLISH news {number}\r\nEXEC\r\n"),
-            1 => format!("EVAL \"redis.call('publish', 'news', ARGV[1])\" 1 key{number} {number}\r\n"),
-            _ => format!("PUBLISH news {number}\r\n"),
-        };
-        writer.send(lines.as_bytes());
+    for (round, (source, target)) in [(0, 2), (2, 0)].repeat(3).into_iter().enumerate() {
+        let numbers = 300 * round..300 * (round + 1);
+        assert_eq!(begin_move(&nodes[source], &nodes[target], "1 5000"), Reply::ok());
+        for number in numbers.clone() {
+            let lines = match number % 6 {
+                0 => format!("MULTI\r\nSET {} 1\r\nPUBLISH news {number}\r\nEXEC\r\n", KEYS[number / 6 % 3]),
+                1 => format!("PUBLISH news {number}\r\n"),
+                _ => format!("EVAL \"redis.call('publish', 'news', ARGV[1])\" 1 key{number} {number}\r\n"),
+            };
+            writer.send(lines.as_bytes());
+        }
+        for (subscriber, number) in (0..2).flat_map(|at| numbers.clone().map(move |number| (at, number))) {
+            assert_eq!(subscribers[subscriber].reply().items()[2], Reply::bulk(&number.to_string()));
+        }
+        (0..450).for_each(|_| assert!(!writer.reply().is_error()));
+        assert_eq!(wait_for_end(&nodes[source]), "success");
     }
-    for subscriber in &mut subscribers {
-        (0..600).for_each(|number| assert_eq!(subscriber.reply().items()[2], Reply::bulk(&number.to_string())));
+}
+
+#[test]
+fn a_long_local_command_before_a_routed_one_delays_no_message() {
+    let nodes = start_shards("ggg", &["--io-threads", "2"]);
+    let (mut client, patterns) = (nodes[0].standalone(), "*a*b*z ".repeat(500));
+    client.send(format!("CONFIG GET {patterns}\r\nGET a\r\n").as_bytes());
+    assert!(!client.reply().is_error() && client.reply() == Reply::Null);
+    for _ in 0..4 {
+        check(&mut nodes[0].standalone(), "PUBLISH news one => :0");
     }
-    (0..1200).for_each(|_| assert!(!writer.reply().is_error()));
+    let large = encode_command(&["SET", "b", &"x".repeat(4 << 20)]);
+    client.send(&[&b"MULTI\r\nPUBLISH news two\r\n"[..], &large, b"EXEC\r\n"].concat());
+    assert_eq!([(); 4].map(|()| client.reply())[3].items(), [Reply::Integer(0), Reply::ok()]);
 }
 
 #[test]

@@ -39,6 +39,9 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     if let Some(failover) = owners.iter().find_map(|owner| fail_over(survey, &owner.member.id)) {
         return failover.map(|step| vec![step]);
     }
+    if let Some(steps) = Some(bring_back(survey, &others)).filter(|steps| owners.is_empty() && !steps.is_empty()) {
+        return Ok(steps);
+    }
     // A replaced replica would stop the moves to its primary.
     let is_due = |other: &&Other<'_>| owners.is_empty() || other.kind == OtherKind::Replaced;
     let mut removals: Vec<&Other<'_>> = others.iter().filter(is_due).collect();
@@ -55,10 +58,30 @@ pub(super) fn next_steps(survey: &Survey) -> Result<Vec<Step>, Obstacle> {
     Ok(vec![Step::Balance { seed: seed.address.clone(), ids, leaving, command: LayoutCommand::Shrink }])
 }
 
-/// Returns `None` if the command line lists no replica of the primary.
+/// Returns the node with slots in the listed shard of `node`.
+fn listed_owner<'s>(survey: &'s Survey, node: &ListedNode) -> Option<&'s ListedNode> {
+    survey.shard(node.shard).find(|other| other.own.slot_count() > 0)
+}
+
+/// Returns the steps for listed replicas that have migrated to a primary which leaves.
+fn bring_back(survey: &Survey, others: &[Other<'_>]) -> Vec<Step> {
+    let step = |node: &ListedNode| {
+        others.iter().find(|other| node.own.primary.as_ref() == Some(&other.member.id))?;
+        let owner = listed_owner(survey, node)?;
+        Some(Step::Replicate {
+            node: node.address.clone(),
+            primary: owner.address.clone(),
+            primary_id: owner.own.id.clone(),
+        })
+    };
+    survey.nodes.iter().filter_map(step).collect()
+}
+
+/// Returns `None` if the command line lists no replica of the primary, or only with another primary.
 fn fail_over(survey: &Survey, primary_id: &str) -> Option<Result<Step, Obstacle>> {
     let replicas = survey.nodes.iter().filter(|node| node.own.primary.as_deref() == Some(primary_id));
-    let best = replicas.min_by_key(|node| node.report.is_link_down())?;
+    let best =
+        replicas.filter(|node| listed_owner(survey, node).is_none()).min_by_key(|node| node.report.is_link_down())?;
     let node = best.address.clone();
     Some(if best.report.is_link_down() { Err(Obstacle::NotSynced(node)) } else { Ok(Step::FailOver { node }) })
 }
@@ -83,6 +106,13 @@ mod tests {
     fn a_listed_replica_replaces_a_primary_that_leaves() {
         assert_eq!(next(next_steps, "ab", &["a>c b>c c=0-16383"]), "Make a:1 the primary of its shard");
         assert_eq!(next(next_steps, "ab", &["a=0-16383 b>a c>a"]), "Remove the node c");
+    }
+
+    #[test]
+    fn a_replica_that_has_migrated_keeps_no_further_shard() {
+        let steps = next_steps(&survey("abc", &["a=0-8191 b>a c>d d=8192-16383"]));
+        assert!(matches!(steps.unwrap()[..], [Step::Balance { .. }]));
+        assert_eq!(next(next_steps, "abc", &["a=0-16383 b>a c>d d"]), "Make c:1 a replica of a:1");
     }
 
     #[test]
