@@ -494,7 +494,8 @@ impl Drop for Connection {
         }
         self.session.unwatch(&engine, |_, _| false);
         self.session.stop_notifications(&engine);
-        self.socket.remote().filter(|_| self.handle.is_killed()).inspect(|remote| remote.announce_kill());
+        let drops_output = self.handle.is_killed() || self.unsent.len() > 0;
+        self.socket.remote().filter(|_| drops_output).inspect(|remote| remote.announce_kill());
         self.socket.announce_close();
     }
 }
