@@ -36,7 +36,7 @@ LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite group-suite
 LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients group-clients web-tests
-LONG_cluster := cluster-acks groups cluster-moves cluster-clients
+LONG_cluster := cluster-acks groups shard-transfers cluster-moves cluster-clients
 LONG_kubernetes := kubernetes-tests
 LONG_container := container-tests
 LONG_soak := soak
@@ -51,7 +51,7 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
-    tls-clients groups cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
+    tls-clients groups shard-transfers cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
     series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite group-clients
 
@@ -109,11 +109,11 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 	tests/rust.sh run
 	@tests/rust.sh report
 
-# The filters leave out the tests of sim, replication-peers, cluster-acks, groups and cluster-moves.
+# The filters leave out the tests of sim, replication-peers, cluster-acks, groups, shard-transfers and cluster-moves.
 slow-tests: setup-test ## Run the Rust tests that are too slow for make test
 	$(STAGE) 'Slow Rust tests'
 	cargo test --locked --no-fail-fast --lib --test server --test model --test edges -- --ignored \
-	    --skip simulation:: --skip peers:: --skip cluster_acks --skip groups:: --skip atomic_moves
+	    --skip simulation:: --skip peers:: --skip cluster_acks --skip groups:: --skip transfers:: --skip atomic_moves
 
 compat: test-build ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
@@ -240,6 +240,10 @@ cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks unde
 groups: setup-test ## Kill, stop and cut off the primary of a group under load, which takes about 10 minutes
 	$(STAGE) 'Groups with failures'
 	cargo test --locked --test server groups:: -- --ignored --nocapture
+
+shard-transfers: setup-test ## Move money between shards through 100 kills, 20 partitions and moves, which takes about 8 minutes
+	$(STAGE) 'Transactions across shards with failures'
+	cargo test --locked --test server shards::transfers -- --ignored --nocapture
 
 cluster-moves: setup-test ## Kill the source or the target of 100 atomic moves under load, which takes about 3 minutes
 	$(STAGE) 'Moves of slots with failures'

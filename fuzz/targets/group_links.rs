@@ -1,5 +1,5 @@
-//! Fuzz target: what the nodes of a group send each other and store: frames, replies, sessions, rules, and the file
-//! of shared values.
+//! Fuzz target: what the nodes of a group send each other and store: frames, replies, sessions, rules, the records of
+//! transactions with their parts, and the file of shared values.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -9,9 +9,12 @@
 use std::sync::{Arc, LazyLock};
 
 use cairn::base::hash::KeyHasher;
+use cairn::cluster::transactions::record::TransactionRecord;
 use cairn::config::{Config, LiveConfig};
 use cairn::engine::clients::ClientHandle;
 use cairn::engine::{Engine, Session};
+use cairn::execution::across::part::Part;
+use cairn::execution::across::participant::Declined;
 use cairn::execution::{CommandLookup, registry, session_state};
 use cairn::net::forwarding::Frame;
 use cairn::persistence::shared_file;
@@ -21,6 +24,7 @@ use cairn::store::placement::Rules;
 use libfuzzer_sys::fuzz_target;
 
 const SHARED_FILE: &[u8] = include_bytes!("../../tests/fixtures/shared-v1");
+const RECORD: &[u8] = include_bytes!("../../tests/fixtures/transaction-v1");
 const STATE_WORDS: [&str; 8] = ["user", "db", "names", "tracking", "multi", "queued", "watch", "resp3"];
 
 static SERVER: LazyLock<(Engine, CommandLookup)> = LazyLock::new(|| {
@@ -78,9 +82,17 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
     if let Some(rules) = Rules::decode(&[b"cairn-rules 1\n", input].concat()) {
         assert!(rules.stored_form().is_none_or(|stored| Rules::decode(stored).as_ref() == Some(&rules)));
     }
-    let (before, rest) = SHARED_FILE.split_at(SHARED_FILE.len() * usize::from(*position) / 255);
-    let file = [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat();
-    if let Some(shared) = shared_file::decode(&file, Default::default()) {
+    let changed = |file: &[u8]| {
+        let (before, rest) = file.split_at(file.len() * usize::from(*position) / 255);
+        [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
+    };
+    if let Some(record) = TransactionRecord::decode(&changed(RECORD)) {
+        let again = TransactionRecord::decode(TransactionRecord::new(record.head.clone(), record.body()).stored_form());
+        assert!(again.is_some_and(|again| again.head == record.head && again.body() == record.body()));
+        assert!(Part::decode(record.body()).is_none_or(|part| part.steps.iter().all(|step| !step.words.is_empty())));
+    }
+    Declined::read(input);
+    if let Some(shared) = shared_file::decode(&changed(SHARED_FILE), Default::default()) {
         let again = shared_file::decode(&shared_file::encode(&shared), Default::default()).expect("its own file");
         assert!(again.values.all().eq(shared.values.all()));
     }

@@ -56,6 +56,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 pub mod topology;
+pub mod transactions;
 mod voter_changes;
 pub mod voters;
 pub mod wire;

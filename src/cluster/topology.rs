@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use super::coverage::Layout;
+use super::message::cairn_flag;
 use super::moves::MovingSlots;
 use super::node::{NodeKey, flag};
 use super::node_id::NodeId;
@@ -27,6 +28,9 @@ pub struct TopologyNode {
     pub is_failed: bool,
     pub shard_id: NodeId,
     pub has_standalone_port: bool,
+    pub is_replica: bool,
+    /// False for Redis, Valkey and Cairn 0.4.
+    pub has_shard_sessions: bool,
 }
 
 /// The node that runs the requests of `standalone-port`.
@@ -104,6 +108,14 @@ impl Topology {
         &self.primaries
     }
 
+    /// Returns the node of a shard that has slots, or else one that is no replica, or else any.
+    pub fn primary_of_shard(&self, shard_id: NodeId) -> Option<NodeIndex> {
+        let is_member = |at: &NodeIndex| self.nodes[usize::from(*at)].shard_id == shard_id;
+        let rank = |at: &NodeIndex| (self.nodes[usize::from(*at)].is_replica, self.nodes[usize::from(*at)].is_failed);
+        let other = || (0..self.nodes.len() as NodeIndex).filter(is_member).min_by_key(rank);
+        self.primaries.iter().copied().find(is_member).or_else(other)
+    }
+
     /// Returns true if each slot has an owner.
     pub fn is_covered(&self) -> bool {
         self.is_covered
@@ -159,9 +171,9 @@ impl Topology {
         slots
     }
 
-    /// Returns true if the keys of a slot are moving one by one, from or to this node.
-    pub fn has_open_slot(&self) -> bool {
-        !self.migrating_to.is_empty() || !self.importing_from.is_empty()
+    /// Returns true if a slot is leaving this node, or if its keys are moving to this node one by one.
+    pub fn has_moving_slot(&self) -> bool {
+        !self.migrating_to.is_empty() || !self.importing_from.is_empty() || !self.moving.leaving.is_empty()
     }
 
     /// Returns the slots for which [`Topology::has_whole_slot`] is true.
@@ -270,6 +282,8 @@ impl ClusterState {
                 is_failed: node.is_failed(),
                 shard_id: node.shard_id,
                 has_standalone_port: node.profile.standalone_ports != ClientPorts::default(),
+                is_replica: node.is_replica(),
+                has_shard_sessions: *key == self.myself || node.has_announced(cairn_flag::GROUPS),
             }
         };
         let (mut primaries, mut is_covered) = (Vec::new(), true);

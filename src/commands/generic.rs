@@ -394,8 +394,6 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if cx.is_cluster_mode() && !cx.session.is_from_primary_or_file() {
         return Err(ReplyError::new("ERR SWAPDB is not allowed in cluster mode"));
-    } else if cx.sees_one_of_several_shards() {
-        return Err(ReplyError::new("ERR SWAPDB is not allowed with several shards"));
     }
     let databases = cx.keyspace.shared_keyspace().database_count();
     let mut reader = ArgumentReader::from(args, 1);

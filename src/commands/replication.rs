@@ -12,6 +12,7 @@ use crate::cluster::NodeId;
 use crate::engine::clients::session::{AckSocketStep, BlockedOn};
 use crate::engine::replication::Replica;
 use crate::execution::Refusal;
+use crate::execution::across::turns;
 use crate::execution::context::{CommandResult, Cx};
 use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_ERROR};
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
@@ -118,6 +119,7 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             }
             option if option == WRITE_DEFAULTS_OPTION.as_bytes() => return reply_write_defaults(cx),
             option @ (OFFER_OPTION | SWITCH_OPTION) => return change_ack_socket(cx, option, value),
+            b"pause-transactions" => return turns::pause_transactions(cx, value.eq_ignore_ascii_case(b"yes")),
             option @ b"rdb-at" => {
                 check_moment(cx, parse_unsigned(value)?)?;
                 set_replica_option(cx, option, value)?;

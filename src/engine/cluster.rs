@@ -21,14 +21,17 @@ pub mod actions;
 pub mod bus_outbox;
 mod fences;
 pub mod foreign_keys;
+pub mod holds;
 pub mod migration;
 pub mod relay;
 pub mod role;
+pub mod safe_wait;
 pub mod shared;
 pub mod slot_change;
 pub mod slot_imports;
 pub mod slots;
 pub mod source;
+pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -77,6 +80,8 @@ pub struct Cluster {
     /// True if the topology has [`Primary::Myself`]. Changes only while `topology` is locked.
     has_all_slots: AtomicBool,
     pub fences: fences::Fences,
+    pub holds: holds::Holds,
+    pub transactions: transactions::Transactions,
     /// Number of topologies so far.
     topology_count: AtomicU64,
     /// True if the topology has [`Primary::Routed`], and this node has a `standalone-port`.

@@ -16,6 +16,7 @@ use super::state::Engine;
 use crate::base::budget::ReplyRoom;
 use crate::base::clock;
 use crate::config::Config;
+use crate::engine::cluster::holds::Ticket;
 use crate::metrics::WorkerStats;
 use crate::store::access_clock::{AccessClock, ClockFormat};
 use crate::store::blocked_clients::ReadyKey;
@@ -27,6 +28,8 @@ pub struct UnservedKeys {
     keys: Vec<ReadyKey>,
     /// Reservation of the busy slots. Kept until the list of keys is empty.
     pub slot_reservation: Option<SlotReservation>,
+    /// The places behind transactions across shards. Kept like the reservation.
+    pub turns: Vec<Ticket>,
     /// Waker of the task that serves the clients.
     waker: Option<Waker>,
 }
@@ -49,9 +52,19 @@ impl UnservedKeys {
             return Poll::Ready(());
         }
         self.slot_reservation = None;
+        self.turns.clear();
         self.waker = Some(waker.clone());
         Poll::Pending
     }
+}
+
+/// The signals that blocked clients have got for one key. See `execution/across/signal.rs`.
+#[derive(Clone, Copy, Default)]
+pub struct Signals {
+    /// The hash of the key, and the sequence number of its slot.
+    pub version: (u64, u64),
+    pub since_ms: u64,
+    pub count: usize,
 }
 
 pub struct Worker {
@@ -69,6 +82,7 @@ pub struct Worker {
     /// Time of the last eviction, if it was for a read. Otherwise 0.
     read_eviction_ms: Cell<u64>,
     pub unserved_keys: RefCell<UnservedKeys>,
+    pub signals: Cell<Signals>,
     /// Clients to wake after the batch.
     pub wakes: RefCell<PendingWakes>,
     /// Keys that the running command has changed, for clients that track keys by prefix.
@@ -109,6 +123,7 @@ impl Worker {
             out_of_memory: Cell::new(false),
             read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
+            signals: Cell::default(),
             wakes: RefCell::default(),
             broadcast_keys: RefCell::default(),
             has_earlier_input: || false,
@@ -132,6 +147,7 @@ impl Worker {
             out_of_memory: Cell::new(false),
             read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
+            signals: Cell::default(),
             wakes: RefCell::default(),
             broadcast_keys: RefCell::default(),
             enabled_events: 0,

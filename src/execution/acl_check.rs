@@ -145,7 +145,7 @@ impl CheckedCall<'_> {
         }
         database_check::check(selector.databases(), command, args, self.db)
             .map_err(|argument_index| Denial { reason: DenialReason::Database, argument_index })?;
-        if !selector.allows_all_keys() && command.has_keys() {
+        if !selector.allows_all_keys() && command.has_keys() && !command.has(NO_AUTH) {
             let denied = |key: &&keys::KeyRef| !selector.allows_key(args[key.index as usize], key_access(key.flags));
             if let Some(key) = self.keys().iter().find(denied) {
                 return Err(Denial { reason: DenialReason::Key, argument_index: key.index as usize });

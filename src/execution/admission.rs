@@ -211,14 +211,15 @@ impl Admission<'_> {
             ));
         }
         let restrictions = engine.persistence.restrictions();
-        if is_refused_by_loading(restrictions, command, args) && !session.is_from_file() {
+        if is_refused_by_loading(restrictions, command, args) && !session.is_from_file() && session.evaluating.is_none()
+        {
             return Err(Refusal::Loading.into());
         }
-        let must_obey = session.must_obey();
-        if !must_obey && !command.has(STALE) && is_stale_replica(self.worker) {
+        let ignores_state = session.ignores_node_state();
+        if !ignores_state && !command.has(STALE) && is_stale_replica(self.worker) {
             return Err(ReplyError::new("ERR Can not execute the command on a stale replica"));
         }
-        if limits.has_written || must_obey {
+        if limits.has_written || ignores_state {
             return Ok(());
         }
         if command.has(WRITE) {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::across::turns;
 use super::admission::{Admission, Caller};
 use super::call::run_handler;
 use super::context::{BlockMode, CommandResult, Cx};
@@ -226,7 +227,7 @@ fn earlier_client(cx: &mut Cx<'_>, blocked: &BlockedClient) -> Option<Arc<Blocke
 }
 
 /// Serves the clients that are blocked on these keys. The caller must hold the global lock shared, and no slot. If a
-/// long command holds a needed slot, stores the key in [`Worker::unserved_keys`].
+/// long command or a transaction holds a needed slot, stores the key in [`Worker::unserved_keys`].
 pub fn serve_after_unlock(worker: &Worker, lookup: &CommandLookup, keys: Vec<ReadyKey>) {
     let mut keys = VecDeque::from(keys);
     while let Some(ready_key) = keys.pop_front() {
@@ -235,11 +236,12 @@ pub fn serve_after_unlock(worker: &Worker, lookup: &CommandLookup, keys: Vec<Rea
         loop {
             let before = after;
             let served = with_locked_slots(worker, lookup, &mut slots, |cx| {
-                let needed = serve_key(cx, &ready_key, &mut after);
-                (needed, serve_blocked_clients(cx))
+                let is_held = turns::must_serve_later(worker, &cx.keyspace.slots);
+                (!is_held).then(|| (serve_key(cx, &ready_key, &mut after), serve_blocked_clients(cx)))
             });
             let (needed, ready) = match served {
-                Ok(served) => served,
+                Ok(Some(served)) => served,
+                Ok(None) => break worker.unserved_keys.borrow_mut().add([ready_key]),
                 Err(slot) => {
                     let mut unserved_keys = worker.unserved_keys.borrow_mut();
                     let reservation = unserved_keys.slot_reservation.get_or_insert_with(|| {

@@ -37,6 +37,8 @@ pub enum DelayReason {
     /// A long command holds a slot that the request needs. The client tries again after `retry_ms` milliseconds. `None`
     /// means that other clients have waited longer for the slot. Then the client is woken when its turn comes.
     SlotsBusy { retry_ms: Option<u64> },
+    /// A transaction across shards holds a needed slot. The client is woken when `Session::turn` is granted.
+    Held,
     /// The request sends messages, and requests of other clients may have arrived before it.
     EarlierInput,
     /// The reply to the request does not fit into the memory now, or the cluster bus has no room for its message.
@@ -269,7 +271,7 @@ impl BatchRunner<'_> {
 }
 
 /// Returns true if a call may write to the log or to the replication stream.
-fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
+pub fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
     if command.has(RUNS_SCRIPT) {
         return scripts::may_write(worker, command, args);
     }

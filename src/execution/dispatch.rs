@@ -150,6 +150,11 @@ impl Executor {
             // The client now waits for something else, so it must not delay other clients in the queues for slots.
             session.slot_reservation = None;
         }
+        if session.turn.is_some()
+            && !matches!(progress.delay_reason, Some(DelayReason::Held | DelayReason::SlotsBusy { .. }))
+        {
+            session.turn = None;
+        }
         if session.close_mode == CloseMode::CloseAfterReply {
             // Other threads must know this before the client has the last reply.
             session.handle.advance_state(ClientState::Closing);

@@ -94,6 +94,7 @@ impl<'e> BatchRunner<'e> {
                 Rerun::ReplyMemory => reply_memory::RETRY,
                 Rerun::NextStep => index_waits::NEXT_STEP,
                 Rerun::Elsewhere => super::delays::DelayReason::Elsewhere,
+                Rerun::Held => super::delays::DelayReason::Held,
                 Rerun::MissedSlot => {
                     session.reserve_slots(&self.worker.engine).reserve_all_slots();
                     SLOTS_BUSY

@@ -13,6 +13,9 @@ use crate::engine::messages::notify;
 /// client that reacts to an event reads no old value from its cache.
 #[cold]
 pub fn publish_events(cx: &mut Cx<'_>) {
+    if cx.session.evaluating.is_some() {
+        return;
+    }
     let engine = cx.engine();
     let (wakes, changed_keys) = (&mut *cx.worker.wakes.borrow_mut(), &mut *cx.worker.broadcast_keys.borrow_mut());
     let KeyChanges { keys: changed, is_flushed: flushed } = cx.keyspace.notifications.take_key_changes();

@@ -189,6 +189,23 @@ pub fn add_slots(placement: Placement<'_>, command: &Command, args: &[&[u8]], sl
     }
 }
 
+/// Returns the keys of a call in the database `db`, each with its own database and its flags. If the keys are invalid,
+/// returns none.
+pub fn of_call<'a>(command: &Command, db: DbIndex, args: &[&'a [u8]]) -> SmallVec<[(DbIndex, &'a [u8], KeyFlags); 4]> {
+    let mut found = KeyRefs::new();
+    let _ = find_keys(command, args, &mut found);
+    let mut keys: SmallVec<[_; 4]> = found.iter().map(|key| (db, args[key.index as usize], key.flags)).collect();
+    if let (Databases::AlsoNamed(find), Some((_, key, _))) = (command.spec.databases, keys.last().copied()) {
+        let database_at = |at: usize| queue::selected_database(args.get(at)?, DbIndex::MAX);
+        if let Some(other) = find(args).into_iter().rev().find_map(database_at) {
+            // COPY has its destination only in the other database.
+            keys.truncate(1);
+            keys.push((other, key, OW | UPDATE));
+        }
+    }
+    keys
+}
+
 /// Positions of the keys of a command, if they are the same in all calls. They are computed once per command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPositions {

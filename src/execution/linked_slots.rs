@@ -28,7 +28,7 @@ pub const LINKED_WRITE_MARKER: &str = "TS.ALTER";
 const WAIT_MS_MAX: u64 = 1000;
 const BUSY: ReplyError = ReplyError::new("TRYAGAIN The source or a destination of this time series is busy");
 
-const SPLIT_LINK: ReplyError = ReplyError::new(
+pub(super) const SPLIT_LINK: ReplyError = ReplyError::new(
     "CROSSSLOT With several shards, a time series and its destinations need a common hash tag, or cairn cluster keep-together",
 );
 
@@ -80,7 +80,8 @@ impl Cx<'_> {
     /// Fails if a later move could separate the keys of a new link.
     pub fn check_new_link(&self, key: &[u8], other: &[u8]) -> CommandResult {
         let placement = self.keyspace.placement();
-        let is_split = self.sees_one_of_several_shards() && placement.slot(key) != placement.slot(other);
+        let is_split = (self.sees_one_of_several_shards() || self.session.evaluating.is_some())
+            && placement.slot(key) != placement.slot(other);
         if is_split { Err(SPLIT_LINK) } else { Ok(()) }
     }
 

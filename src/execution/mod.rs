@@ -5,6 +5,7 @@
 //! [`registry::install`].
 
 pub mod acl_check;
+pub mod across;
 pub mod admission;
 pub mod blocking;
 pub mod call;
@@ -29,7 +30,7 @@ mod name_index;
 pub mod panic_guard;
 mod pool_replies;
 pub mod prefetch;
-mod queue;
+pub mod queue;
 pub mod rebuild_commands;
 pub mod redirect;
 mod refusal;

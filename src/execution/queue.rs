@@ -24,8 +24,17 @@ pub(super) fn requests_with_databases<'s>(
     session: &'s Session,
     keyspace: &Keyspace,
 ) -> impl Iterator<Item = (DbIndex, &'static Command, Vec<&'s [u8]>)> + use<'s> {
-    let (mut db, count) = (session.db, keyspace.database_count());
-    requests(session).map(move |(command, args)| {
+    with_databases(session.transaction.as_ref().map_or(&[], |transaction| &transaction.queue), session.db, keyspace)
+}
+
+/// Like [`requests_with_databases`], for a queue that begins in the database `db`.
+pub fn with_databases<'q>(
+    queue: &'q [QueuedCommand],
+    mut db: DbIndex,
+    keyspace: &Keyspace,
+) -> impl Iterator<Item = (DbIndex, &'static Command, Vec<&'q [u8]>)> + use<'q> {
+    let count = keyspace.database_count();
+    queue.iter().map(request_of).map(move |(command, args)| {
         if command.selects_database() {
             db = selected_database(args[1], count).unwrap_or(db);
         }

@@ -27,7 +27,7 @@ pub enum Refusal {
 
     // The slots of a cluster.
     CrossSlot,
-    /// The keys of a request of `standalone-port` are on several shards, or soon will be.
+    /// The keys of a request of `standalone-port` are on several shards, or soon will be. Its router then tries a transaction.
     CrossShard,
     /// Some keys of the request have moved to another node, and others have not.
     SplitKeys,
@@ -52,7 +52,14 @@ impl Refusal {
         use Refusal::*;
         matches!(
             self,
-            Loading | ReadOnlyReplica | StaleReplica | SplitKeys | SlotNotServed | ClusterDown | ClusterDownForWrites
+            Loading
+                | ReadOnlyReplica
+                | StaleReplica
+                | CrossShard
+                | SplitKeys
+                | SlotNotServed
+                | ClusterDown
+                | ClusterDownForWrites
         )
     }
 }

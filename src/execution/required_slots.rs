@@ -2,12 +2,15 @@
 
 use smallvec::SmallVec;
 
+use super::across::participant;
 use super::keys::{self, KeyPositions};
 use super::prefetch::Prefetcher;
 use super::registry::Command;
 use super::request::Request;
 use super::scripts::{self, ScriptRef};
-use super::spec::{ALLOW_BUSY, CommandGroup, FOLLOWS_LINKS, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{
+    ALLOW_BUSY, CommandGroup, FOLLOWS_LINKS, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, USES_HOLD, WRITE,
+};
 use super::{linked_slots, queue};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
@@ -87,8 +90,11 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
         let skips_locks = command.has(ALLOW_BUSY) && worker.engine.scripting.busy.is_busy();
         return if skips_locks { RequiredSlots::None } else { RequiredSlots::All };
     }
-    if command.has(RUNS_QUEUE) {
-        return slots_of_transaction(worker, session);
+    if command.has(RUNS_QUEUE | USES_HOLD) {
+        return match command.has(USES_HOLD) {
+            true => participant::required_slots(&worker.engine, session, args),
+            false => slots_of_transaction(worker, session),
+        };
     }
     let placement = worker.engine.keyspace.placement(session.db);
     match command.key_positions {

@@ -170,7 +170,7 @@ fn restore_tracking(session: &mut Session, engine: &Engine, options: TrackingOpt
         let keeps_prefixes = old.prefixes.iter().all(|prefix| prefixes.contains(&&prefix[..]));
         if keeps_prefixes && old.prefixes.len() == prefixes.len() && old.options == options {
             return;
-        } else if !keeps_prefixes {
+        } else if !keeps_prefixes || old.options.broadcast != options.broadcast {
             engine.tracking.disable(&engine.keyspace, &session.handle, &mut session.tracking);
         }
     }

@@ -1,18 +1,19 @@
 //! Locks the slots that a command needs. Handles slots that a long command has locked, and slots that this node does
 //! not serve.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{Ordering, fence};
 
 use smallvec::SmallVec;
 
+use super::across::turns;
 use super::context::Cx;
-use super::delays::{Access, HANDOVER, SLOTS_BUSY};
+use super::delays::{Access, DelayReason, HANDOVER, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
 use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
 use super::request::Request;
-use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, Spread, WRITE};
+use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, Spread, USES_HOLD, WRITE};
 use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
@@ -159,12 +160,22 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(reason));
         }
         if self.engine.cluster.is_enabled() {
+            // A handover waits for prepared transactions.
             if may_use_any_slot
+                && !cx.command.has(USES_HOLD)
                 && !cx.session.must_obey()
                 && !cx.session.cannot_be_delayed()
                 && self.engine.cluster.is_handing_over()
             {
                 return Err(NotRun::Delayed(HANDOVER));
+            }
+            if may_use_any_slot {
+                // A transaction that gets its hold after this point sees the serial lock.
+                fence(Ordering::SeqCst);
+            }
+            // This wait also comes before any redirection: a transaction can still create the key here.
+            if self.engine.cluster.holds.has_transactions() && turns::must_wait(cx, args, may_use_any_slot) {
+                return Err(NotRun::Delayed(DelayReason::Held));
             }
             self.check_cluster(cx, args)?;
         }

@@ -5,7 +5,7 @@
 
 use super::context::{CommandResult, Cx, Handler};
 use super::keys::{KeyRefs, KeySpec};
-pub use super::spread::{Merge, Spread};
+pub use super::spread::{Across, Merge, Spread};
 use crate::config::modules::{self, Module};
 use crate::engine::Worker;
 use crate::resp::ReplyError;
@@ -98,6 +98,10 @@ pub const KEEPS_CACHING: Flags = 1 << 56;
 /// Only in Cairn: with `RUNS_SCRIPT`, the first argument is the SHA1 of a script or the name of a function.
 pub const NAMES_SHA: Flags = 1 << 57;
 pub const NAMES_FUNCTION: Flags = 1 << 58;
+/// Only in Cairn: a message for a transaction across shards. It uses the slots that this transaction holds.
+pub const USES_HOLD: Flags = 1 << 23;
+/// Only in Cairn: in a replication stream, the command changes the records of transactions across shards.
+pub const STORES_RECORDS: Flags = 1 << 24;
 /// Only in Cairn: the command only removes keys. It also runs on a full disk.
 pub const REMOVES: Flags = 1 << 63;
 
@@ -354,6 +358,7 @@ pub struct CommandSpec {
     pub channels: Option<Channels>,
     /// `None` if the keys and the flags imply it.
     pub spread: Option<Spread>,
+    pub across: Across,
     pub tips: &'static [&'static str],
     /// Pairs of a version and what changed in it, oldest first.
     pub history: &'static [(&'static str, &'static str)],
@@ -393,6 +398,7 @@ impl CommandSpec {
             databases: Databases::OfKeys,
             channels: None,
             spread: None,
+            across: Across::Values,
             tips: &[],
             history: &[],
             deprecated: None,
@@ -448,6 +454,10 @@ impl CommandSpec {
 
     pub const fn spread(self, spread: Spread) -> Self {
         CommandSpec { spread: Some(spread), ..self }
+    }
+
+    pub const fn across(self, across: Across) -> Self {
+        CommandSpec { across, ..self }
     }
 
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {

@@ -21,9 +21,9 @@ pub enum Spread {
     Anywhere,
     /// On the node of the client. Afterwards the client may need the messages of all shards.
     Listens,
-    /// On the shard that has all its keys.
+    /// On the shard that has all its keys. Without such a shard, [`Across`] decides.
     ByKeys,
-    /// On each shard that has one of its keys, with only these keys.
+    /// On each shard that has one of its keys, with only these keys. The parts are one transaction.
     Split(Merge),
     /// Like `Split`. The shards remember the keys until EXEC.
     Watch,
@@ -43,6 +43,22 @@ pub enum Spread {
     Info,
     /// On the node of the client. The other nodes only count their subscribers.
     Publish,
+}
+
+/// How a command runs if its keys are on several shards. In a transaction, only `Streams` differs from `Values`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Across {
+    /// On copies of its values.
+    Values,
+    /// On the first key that exists.
+    FirstKey,
+    /// As a pop from its first key, and a push to its second key.
+    ListMove,
+    SetMove,
+    /// Once for each stream.
+    Streams,
+    /// On all shards. The keys of the new rule go to the shard of its slot.
+    Rule,
 }
 
 /// How several replies become one. Unless a variant says otherwise, an error of one shard is the result.
@@ -143,7 +159,9 @@ impl Needs {
         for (db, command, args) in queue::requests_with_databases(session, keyspace) {
             let is_about_session = matches!(command.spec.group, CommandGroup::Connection | CommandGroup::PubSub)
                 && command.spread == Spread::Here;
-            if command.spread == Spread::Listens || is_about_session && !command.selects_database() {
+            if command.spec.across == Across::Rule {
+                return Err(ReplyError::new("EXECABORT A transaction cannot add a rule"));
+            } else if command.spread == Spread::Listens || is_about_session && !command.selects_database() {
                 return Err(CHANGES_SESSION);
             }
             needs.add_call(keyspace, db, command, &args);

@@ -58,7 +58,7 @@ fn delay_bus_if_needed(cx: &mut Cx<'_>) {
 }
 
 /// Returns true if a watched key was changed or has expired.
-fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
+pub(super) fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     let selected = cx.keyspace.db;
     // A kept key sets no flag when it expires, so check that it still exists.
     let has_expired = cx.session.watched_keys().iter().filter(|watched| watched.existed).any(|watched| {
@@ -93,6 +93,26 @@ fn output_len(cx: &Cx<'_>) -> usize {
     cx.session.output_len(cx.reply.bytes_after(0))
 }
 
+/// Runs and counts `cx.command`, which was admitted as a part of a transaction.
+pub(super) fn run_queued(cx: &mut Cx<'_>, args: &[&[u8]]) {
+    delay_bus_if_needed(cx);
+    if cx.command.has(WRITE) {
+        copy_check::begin_local_write(cx);
+    }
+    let (was_replica, started, reply_start) = (cx.engine().is_replica(), clock::raw_ticks(), output_len(cx));
+    let failed = run_handler(cx, args);
+    if cx.engine().is_replica() != was_replica {
+        adopt_role(cx);
+    }
+    let took_ns = clock::raw_ticks().nanos_since(started);
+    let traffic = Traffic {
+        request_bytes: statistics::request_bytes(args),
+        reply_bytes: output_len(cx).saturating_sub(reply_start),
+    };
+    statistics::record_traffic(cx.worker, cx.session, cx.command, args, took_ns, traffic);
+    statistics::record_call(cx.worker, cx.session, cx.command, args, took_ns, failed);
+}
+
 /// Runs the queued commands. After an undo, stops and returns the error of the log.
 fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> Result<(), JournalError> {
     let (exec, changes_before, mut outcome) = (cx.command, cx.keyspace.changes, Ok(()));
@@ -111,23 +131,8 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> Result<(), JournalEr
             copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);
             continue;
         }
-        delay_bus_if_needed(cx);
-        if cx.command.has(WRITE) {
-            copy_check::begin_local_write(cx);
-        }
-        let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
-        let (reply_start, had_refusal) = (output_len(cx), cx.keyspace.pending_effects.refusal().is_some());
-        let failed = run_handler(cx, &args);
-        if cx.engine().is_replica() != was_replica {
-            adopt_role(cx);
-        }
-        let took_ns = clock::raw_ticks().nanos_since(started);
-        let traffic = Traffic {
-            request_bytes: statistics::request_bytes(&args),
-            reply_bytes: output_len(cx).saturating_sub(reply_start),
-        };
-        statistics::record_traffic(cx.worker, cx.session, cx.command, &args, took_ns, traffic);
-        statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
+        let had_refusal = cx.keyspace.pending_effects.refusal().is_some();
+        run_queued(cx, &args);
         if !had_refusal && let Some(refusal) = undo_if_refused(cx) {
             outcome = Err(refusal);
             break;

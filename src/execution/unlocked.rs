@@ -3,6 +3,7 @@
 //! The command keeps the global lock in shared mode. It must read its key again after the calculation.
 
 use super::context::Cx;
+use crate::cluster::transactions::holds::{Claim, HeldSlots};
 use crate::engine::command_keyspace::Rerun;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
@@ -34,11 +35,13 @@ impl Cx<'_> {
         }
     }
 
-    /// Returns true if the command holds exactly one slot, this server owns it, and the cluster is up and unchanged.
+    /// Returns true if the command holds exactly one slot, this server owns it, no transaction wants it, and the cluster is up and unchanged.
     fn has_served_slot(&self) -> bool {
         let (engine, slots) = (self.engine(), &self.keyspace.slots);
         let is_down = engine.persistence.restrictions() & restriction::CLUSTER_DOWN != 0;
-        let is_changing = engine.cluster.is_enabled() && (is_down || engine.cluster.is_topology_new());
+        let claim = || Claim { transaction: None, slots: HeldSlots::of(slots.touched_slots()), writes: true };
+        let is_changing = engine.cluster.is_enabled()
+            && (is_down || engine.cluster.is_topology_new() || engine.cluster.holds.is_busy(&claim()));
         slots.has_one_owned_slot() && slots.unserved_slot().is_none() && !is_changing
     }
 }

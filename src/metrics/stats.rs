@@ -161,6 +161,15 @@ pub struct SharedStats {
     /// Bytes that this replica has received in full syncs.
     pub sync_input_bytes: SharedCounter,
     pub full_syncs: SharedCounter,
+    /// Transactions across shards that this node has coordinated, and those of them that have waited for a hold.
+    pub cross_shard_transactions: SharedCounter,
+    pub cross_shard_conflicts: SharedCounter,
+    /// Attempts that have ended without a result.
+    pub cross_shard_retries: SharedCounter,
+    /// Other requests that have waited for held slots.
+    pub cross_shard_waits: SharedCounter,
+    /// Prepared records that this node has decided without their coordinator.
+    pub cross_shard_takeovers: SharedCounter,
     pub partial_syncs: SharedCounter,
     /// Requests for a partial sync that needed a full sync.
     pub refused_partial_syncs: SharedCounter,
@@ -195,6 +204,11 @@ impl SharedStats {
             &self.eviction_exceeded_us,
             &self.sync_input_bytes,
             &self.full_syncs,
+            &self.cross_shard_transactions,
+            &self.cross_shard_conflicts,
+            &self.cross_shard_retries,
+            &self.cross_shard_waits,
+            &self.cross_shard_takeovers,
             &self.partial_syncs,
             &self.refused_partial_syncs,
             &self.acl_denied_auth,

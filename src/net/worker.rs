@@ -17,6 +17,7 @@ use super::connection::{Connection, ConnectionTask};
 use super::forwarding::{Opening, OutgoingLinks, RemoteSocket};
 use super::links::migrate::MigrateClient;
 use super::links::shared_values;
+use super::routing::takeover;
 use super::socket::{AcceptedSocket, ClientSocket};
 use crate::acl::user::SharedUser;
 use crate::base::process;
@@ -180,6 +181,7 @@ pub fn start(
                 if index == 0 {
                     tokio::task::spawn_local(remove_idle_indexes(worker_thread.clone()));
                     shared_values::start(&worker_thread.engine);
+                    takeover::start(&worker_thread.engine);
                 }
                 if worker_thread.engine.statistics.workers.len() > 1 {
                     tokio::task::spawn_local(help_with_expiry(worker_thread.clone()));
@@ -307,6 +309,13 @@ pub fn with_executor<R>(work: impl FnOnce(&mut Executor) -> R) -> Option<R> {
     let worker_thread = WORKER_THREAD.with_borrow(Clone::clone)?;
     let mut shared = worker_thread.shared.borrow_mut();
     Some(work(&mut shared.executor))
+}
+
+/// Like [`with_executor`], for the links to other nodes.
+pub(super) fn with_links<R>(work: impl FnOnce(&mut OutgoingLinks) -> R) -> Option<R> {
+    let worker_thread = WORKER_THREAD.with_borrow(Clone::clone)?;
+    let mut shared = worker_thread.shared.borrow_mut();
+    Some(work(&mut shared.links))
 }
 
 /// Serves the connections of this thread while a busy script runs on it.

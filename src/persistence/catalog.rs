@@ -10,6 +10,7 @@ use super::history_cut::HistoryCut;
 use super::slot_history::read_slot_history;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::transactions::record::TransactionRecord;
 use crate::engine::Engine;
 use crate::engine::catalog::Catalog;
 use crate::engine::catalog::effects::CatalogEffects;
@@ -57,6 +58,7 @@ pub(super) fn read_earlier(
 pub(super) fn load(engine: &Engine, stored: StoredCatalog) -> Result<(), String> {
     let mut catalog = compile_all(engine, &stored.libraries)?;
     (catalog.indexes, catalog.rules, catalog.history) = (stored.indexes, stored.rules.into(), stored.history);
+    catalog.transactions = stored.transactions;
     engine.replace_catalog(Arc::new(catalog));
     Ok(())
 }
@@ -101,7 +103,7 @@ pub fn load_item(engine: &Engine, item: &[u8]) -> Result<(), String> {
 
 /// Makes these items the libraries and indexes of the server. If it has them already, its indexes need no new build.
 pub(super) fn replace_items(engine: &Engine, items: &[Vec<u8>]) -> Result<(), String> {
-    if engine.catalog.current().items().eq(items.iter().map(Vec::as_slice)) {
+    if engine.catalog.current().items_for_replica().eq(items.iter().map(Vec::as_slice)) {
         return Ok(());
     }
     let new = compile_all(engine, items)?;
@@ -124,6 +126,10 @@ fn add_item(engine: &Engine, catalog: &mut Catalog, item: &[u8]) -> Result<(), S
         return load_index(&mut catalog.indexes, item);
     } else if Rules::is_stored_form(item) {
         return load_rules(item).map(|rules| catalog.rules = rules.into());
+    } else if TransactionRecord::is_stored_form(item) {
+        let record = TransactionRecord::decode(item).ok_or("the record of a transaction is damaged")?;
+        catalog.transactions.insert(record.head.id, record.into());
+        return Ok(());
     }
     let script_engine =
         engine.scripting.interpreter.get().ok_or("function libraries need a script engine, and there is none")?;

@@ -113,8 +113,9 @@ impl<'e> SlotSender<'e> {
             self.is_caught_up = true;
             output.report_done(ExportPhase::Snapshotting);
         }
-        // Wait only for the running writes. A write that begins now sees that its slot is held, and waits.
-        if self.drain == Drain::WaitingForWrites && engine.have_writes_ended() {
+        // Wait only for the running writes and the prepared transactions. A write that begins now sees that its slot is held, and waits.
+        let has_records = || engine.has_records_for(&export.establish.slots);
+        if self.drain == Drain::WaitingForWrites && !has_records() && engine.have_writes_ended() && !has_records() {
             self.drain = Drain::Until { offset: stream_end() };
         }
         if matches!(self.drain, Drain::Until { offset: end } if end <= offset) {

@@ -38,3 +38,7 @@ pub use writer::{RdbWriteOptions, RdbWriter};
 
 /// The AUX field with the rules that keep keys together.
 const RULES_FIELD: &[u8] = b"cairn-rules";
+/// The AUX field with the record of a transaction across shards. Only a full sync has such fields.
+const TRANSACTION_FIELD: &[u8] = b"cairn-transaction";
+/// The start of such a record. No library begins like this.
+pub const TRANSACTION_MAGIC: &[u8] = b"\0transaction 1\n";

@@ -237,6 +237,7 @@ impl<R: Read> RdbReader<R> {
                     source.read_string(&mut self.aux)?;
                     if self.name == indexes::VERSIONS_FIELD && Definitions::is_stored_form(&self.aux)
                         || self.name == super::RULES_FIELD && Rules::is_stored_form(&self.aux)
+                        || self.name == super::TRANSACTION_FIELD && self.aux.starts_with(super::TRANSACTION_MAGIC)
                     {
                         return Ok(RdbEvent::CatalogItem(&self.aux));
                     } else if self.name != ACTIVE_TIMES {

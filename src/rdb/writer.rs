@@ -89,6 +89,8 @@ impl<W: Write> RdbWriter<W> {
                 self.write_aux(indexes::VERSIONS_FIELD, entry)?;
             } else if Rules::is_stored_form(entry) {
                 self.write_aux(super::RULES_FIELD, entry)?;
+            } else if entry.starts_with(super::TRANSACTION_MAGIC) {
+                self.write_aux(super::TRANSACTION_FIELD, entry)?;
             } else {
                 self.encoder.write_byte(opcode::FUNCTION)?;
                 self.encoder.write_string(entry)?;

@@ -10,6 +10,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The first word of the error for a reply whose data too few replicas have.
+pub const NO_ACKS_CODE: &str = "NOACKS";
+
 /// The part of the stream on which a reply depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dependency {

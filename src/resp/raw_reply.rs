@@ -112,6 +112,10 @@ pub fn text(reply: &[u8]) -> Option<&[u8]> {
     }
 }
 
+pub fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"_\r\n" | b"$-1\r\n" | b"*-1\r\n")
+}
+
 pub fn is_error(reply: &[u8]) -> bool {
     matches!(reply.first(), Some(b'-' | b'!'))
 }

@@ -174,6 +174,10 @@ features! {
     SlotCopy => link("cairn-slot-copy"),
     /// Only Redis 8 announces this.
     RdbChannel => link("rdb-channel-repl"),
+    Transactions => FeatureRow {
+        word: Some("cairn-transactions"),
+        ..data("transactions", "transactions across shards", "Cairn 0.5")
+    },
 }
 
 const _: () = assert!(Feature::ALL.len() <= u64::BITS as usize, "a set has one bit for each feature");

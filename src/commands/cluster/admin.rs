@@ -21,6 +21,8 @@ use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::cluster::source::Source;
+use crate::engine::command_keyspace::Rerun;
+use crate::execution::across::turns;
 use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::{Refusal, effects};
@@ -184,11 +186,12 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn leave_indexes(cx: &mut Cx<'_>) -> CommandResult {
     let catalog = cx.engine().catalog.current();
     let has_indexes = !catalog.indexes.is_empty() || !catalog.rules.all().is_empty();
-    if !has_indexes && cx.keyspace.slots.slot(SlotId::CATALOG).sequence() == 0 {
+    if !has_indexes && catalog.transactions.is_empty() && cx.keyspace.slots.slot(SlotId::CATALOG).sequence() == 0 {
         return Ok(());
     }
     let changed = change_catalog(cx, |catalog| {
         (catalog.indexes, catalog.rules) = (Definitions::default(), Default::default());
+        catalog.transactions = Default::default();
         catalog.history.reset_count += 1;
         Ok(())
     });
@@ -347,6 +350,11 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (slot, change) = parse_slot_change(args)?;
     if change != SlotChange::Stable {
         require_intact(cx, slot)?;
+    }
+    // A prepared transaction can still create a key in the slot.
+    if matches!(change, SlotChange::MigratingTo(_)) && turns::must_wait_for_slot(cx, slot) {
+        cx.keyspace.slots.rerun = Some(Rerun::Held);
+        return Ok(());
     }
     let key_count = cx.keyspace.slot_len_in_all_databases(slot);
     let (has_keys, first_db_count) = (key_count > 0, with_database(&mut cx.keyspace, 0, |space| space.slot_len(slot)));

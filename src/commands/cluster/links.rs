@@ -10,6 +10,7 @@ use crate::engine::clients::session::{BlockedOn, CloseMode};
 use crate::engine::cluster::shared::{SharedGoal, SharedWait};
 use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::script::Retention;
+use crate::execution::across::participant;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::compile_script;
 use crate::execution::session_state;
@@ -45,6 +46,11 @@ pub fn part(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         [b"ASKING"] => {
             cx.session.is_asking = true;
+            cx.reply.ok();
+        }
+        [b"HOLD", id, switches, lease, slots] => return participant::hold(cx, [id, switches, lease, slots]),
+        [b"RELEASE"] => {
+            cx.session.hold = None;
             cx.reply.ok();
         }
         [b"UNWATCH"] => {

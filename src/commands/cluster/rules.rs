@@ -1,7 +1,8 @@
 //! The CLUSTER commands for the rules that keep keys together. See `store/placement.rs`.
 //!
 //! A change moves the matching keys to their new slots, in one transaction of the log. Replicas get the command, and do the
-//! same. It changes only one shard, so `cairn cluster keep-together` sends it to all.
+//! same. It changes only one shard, so `cairn cluster keep-together` sends it to all. On `standalone-port`,
+//! ADDRULE is a transaction across all shards, which also moves the keys between them.
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use crate::engine::propagation::effect::Effect;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::add_replica_command;
 use crate::execution::rebuild_commands::rebuild_effect;
+use crate::execution::spread::Across;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
 use crate::store::entry_table::CURSOR_END;
@@ -51,6 +53,7 @@ pub fn addrule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(rule) if *rule == new => {}
         Some(rule) => return Err(error(format!("Another rule puts {rule} into slot {}", rule.slot.number()))),
         None if !cx.session.must_obey()
+            && !is_decided(cx)
             && !cx.engine().cluster.topology().is_some_and(|it| it.has_standalone_port()) =>
         {
             return Err(error("A rule needs a standalone-port on each node with data"));
@@ -73,8 +76,13 @@ pub fn delrule(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+/// Returns true if a primary or the checks of a transaction have already allowed the change.
+fn is_decided(cx: &Cx<'_>) -> bool {
+    cx.session.is_from_primary_or_file() || cx.session.runs_part && cx.command.spec.across == Across::Rule
+}
+
 fn parse_database(cx: &Cx<'_>, args: &[&[u8]]) -> Result<DbIndex, ReplyError> {
-    if !cx.session.is_from_primary_or_file() {
+    if !is_decided(cx) {
         require_cluster(cx)?;
     }
     let mut reader = ArgumentReader::from(&args[..3], 2);
@@ -86,7 +94,7 @@ fn parse_database(cx: &Cx<'_>, args: &[&[u8]]) -> Result<DbIndex, ReplyError> {
 fn change_rules(cx: &mut Cx<'_>, args: &[&[u8]], changed: &Rule, rules: Vec<Rule>) -> CommandResult {
     let rules = Arc::new(Rules::new(rules).ok_or_else(|| error("The prefix is too long"))?);
     let slots: Vec<SlotId> = cx.engine().keyspace.slots_of(changed.db).with_keys.iter().collect();
-    let topology = cx.engine().cluster.topology().filter(|_| !cx.session.is_from_primary_or_file());
+    let topology = cx.engine().cluster.topology().filter(|_| !is_decided(cx));
     let is_whole =
         |slot| topology.as_ref().is_none_or(|it| it.has_whole_slot(slot) && !it.moving.leaving.contains(slot));
     let mut sources = Vec::new();

@@ -232,7 +232,7 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("client_recent_max_input_buffer", input_bytes_max);
     text.field("client_recent_max_output_buffer", output_bytes_max);
     text.field("blocked_clients", census.blocked);
-    let blocked_counts = BlockedCounts::count(cx, census.blocked > 0);
+    let blocked_counts = BlockedCounts::count(cx, census.blocked > 0 || cx.engine().cluster.is_routed());
     text.field("tracking_clients", cx.engine().tracking.client_count());
     text.field("pubsub_clients", census.subscribed);
     text.field("watching_clients", census.watching);
@@ -554,6 +554,9 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("acl_access_denied_key", shared.acl_denied_keys.get());
     text.field("acl_access_denied_channel", shared.acl_denied_channels.get());
     text.field("acl_access_denied_db", shared.acl_denied_databases.get());
+    if engine.cluster.is_enabled() {
+        super::info_extras::cross_shard(engine, text);
+    }
 }
 
 fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {

@@ -5,9 +5,13 @@ use std::collections::BTreeMap;
 use super::info::InfoText;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::base::quoting::escape;
+use crate::cluster::transactions::record::{RecordHead, Stage};
 use crate::commands::cluster;
 use crate::commands::generic::with_database;
+use crate::engine::Engine;
 use crate::engine::clients::pause::{PauseCause, PauseKind};
+use crate::engine::cluster::transactions::PrefixCount;
 use crate::execution::Cx;
 use crate::metrics::slow_log::LogKind;
 use crate::store::hash::HashRef;
@@ -15,6 +19,9 @@ use crate::store::list::ListRef;
 use crate::store::set::SetRef;
 use crate::store::zset::ZsetRef;
 use crate::store::{DbIndex, EntryRef, StoredEntry, ValueType};
+
+/// A prepared record counts as undecided after this time.
+const UNDECIDED_MS: u64 = 1000;
 
 /// Kinds of memory that Cairn does not have, or does not count separately.
 pub(super) const UNMEASURED_MEMORY: &[&str] = &[
@@ -163,6 +170,28 @@ pub(super) fn key_sizes(cx: &mut Cx<'_>, text: &mut InfoText) {
 /// Returns the lowest size of a bin, as in `512` or `2K`.
 fn bin_name(power: Option<u32>) -> String {
     power.map_or("0".into(), |power| format!("{}{}", 1 << (power % 10), ["", "K", "M", "G", "T"][power as usize / 10]))
+}
+
+/// The fields about transactions across shards.
+pub(super) fn cross_shard(engine: &Engine, text: &mut InfoText) {
+    let (totals, catalog) = (&engine.statistics.totals, engine.catalog.current());
+    text.field("cross_shard_transactions", totals.cross_shard_transactions.get());
+    text.field("cross_shard_conflicts", totals.cross_shard_conflicts.get());
+    text.field("cross_shard_retries", totals.cross_shard_retries.get());
+    text.field("cross_shard_waits", totals.cross_shard_waits.get());
+    text.field("cross_shard_takeovers", totals.cross_shard_takeovers.get());
+    let is_overdue =
+        |head: &RecordHead| head.stage == Stage::Prepared && clock::unix_ms() > head.time_ms + UNDECIDED_MS;
+    let undecided = catalog.transactions.values().filter(|record| is_overdue(&record.head) && !engine.is_replica());
+    text.field("cross_shard_undecided", undecided.count());
+    for (number, PrefixCount { db, prefix, count }) in engine.cluster.transactions.prefixes().iter().take(5).enumerate()
+    {
+        let prefix = escape(prefix, &[',', '=']);
+        text.field(
+            &format!("cross_shard_prefix{number}"),
+            format_args!("db={db},prefix={prefix},transactions={count}"),
+        );
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use crate::commands::cluster;
 use crate::commands::replication::valkey_stream;
 use crate::execution::Handler;
-use crate::execution::keys::{NOT_KEY, key_at};
+use crate::execution::across::{participant, records, signal};
+use crate::execution::keys::{NOT_KEY, RO, key_at, keys_from};
 use crate::execution::spec::*;
 use category::{CONNECTION, DANGEROUS, KEYSPACE};
 
@@ -11,6 +12,19 @@ use category::{CONNECTION, DANGEROUS, KEYSPACE};
 const LINK: Flags = ADMIN | NOSCRIPT | NO_MULTI | LOADING | SKIP_SLOWLOG;
 /// CLUSTER PART comes between the requests of a client. It needs none of its rights, and changes nothing for the next one.
 const PART: Flags = LINK | NO_AUTH | SKIP_MONITOR | ALLOW_BUSY | ASKS | KEEPS_CACHING;
+
+/// The messages of a transaction across shards use keys, so they need a node that has loaded them and is not busy.
+const MESSAGE: Flags = PART & !(LOADING | ALLOW_BUSY);
+
+const fn message_row(name: &'static str, flags: Flags) -> CommandSpec {
+    row(name, -4, MESSAGE | USES_HOLD | flags, participant::answer).doc(
+        "8.8.0",
+        ACROSS_SHARDS,
+        "Depends on the transaction",
+    )
+}
+
+const ACROSS_SHARDS: &str = "Used between nodes, for a transaction across shards.";
 
 const fn connection_row(name: &'static str, flags: Flags, handler: Handler) -> CommandSpec {
     CommandSpec::new(CommandGroup::Cluster, name, 1, flags, CONNECTION, handler)
@@ -59,6 +73,8 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("3.0.0", "Commands about a cluster and its nodes.", "Depends on the subcommand")
         .subcommands(&[
             rule_row("addrule", 5, ALLOWED_IN_MOVE, cluster::addrule)
+                .spread(Spread::Shards(Merge::First))
+                .across(Across::Rule)
                 .doc("8.8.0", "Keeps the keys with a prefix in one slot.", "O(N), N: keys in the database")
                 .args(&[integer("db"), string("prefix"), integer("slot")]),
             admin_row("addslots", -3, cluster::addslots)
@@ -255,6 +271,15 @@ pub static ROWS: &[CommandSpec] = &[
             row("syncslots", -3, ADMIN | NO_ASYNC_LOADING | ALLOWED_IN_MOVE, valkey_stream::syncslots)
                 .databases(Databases::All)
                 .doc("9.0.0", "Used between nodes that move slots.", "O(1)"),
+            message_row("txend", MAY_REPLICATE),
+            message_row("txread", 0),
+            row("txrecord", -4, ADMIN | NOSCRIPT | LOADING | MAY_REPLICATE | STORES_RECORDS, records::follow_primary)
+                .doc("8.8.0", ACROSS_SHARDS, "O(N), N: bytes of the records"),
+            message_row("txremove", WRITE | REMOVES),
+            row("txsignal", -5, MESSAGE | READONLY | BLOCKING, signal::wait)
+                .doc("8.8.0", ACROSS_SHARDS, "O(N), N: keys")
+                .keys(&[keys_from(3, 2, RO)]),
+            message_row("txwrite", WRITE),
         ]),
     CommandSpec::new(
         CommandGroup::Cluster,

@@ -85,7 +85,6 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the values of one path in several documents.", WITH_VALUES)
         .args(&[KEY.multiple(), PATH]),
     row("json.mset", -4, WRITE | DENYOOM, &[keys_from(1, 3, RW | UPDATE)], json::mset)
-        .spread(Spread::Split(Merge::First))
         .doc("2.6.0", "Sets values in several documents at once.", WITH_VALUES)
         .args(&[block("triple", &[KEY, PATH, VALUE]).multiple()]),
     row("json.numincrby", 4, WRITE, READS_AND_UPDATES, json::numincrby)

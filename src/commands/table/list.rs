@@ -20,6 +20,7 @@ const SEVERAL_ELEMENTS: &str = "Accepts several elements.";
 
 pub static ROWS: &[CommandSpec] = &[
     row("blmove", 6, WRITE | DENYOOM | BLOCKING, LIST, moves::blmove)
+        .across(Across::ListMove)
         .doc("6.2.0", "Moves an element from one list to another, or waits for one.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])
         .args(&[
@@ -30,6 +31,7 @@ pub static ROWS: &[CommandSpec] = &[
             double("timeout"),
         ]),
     row("blmpop", -5, WRITE | BLOCKING, LIST, moves::blmpop)
+        .across(Across::FirstKey)
         .doc(
             "7.0.0",
             "Removes elements from the first list that is not empty, or waits for one.",
@@ -44,6 +46,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("count").token("COUNT").optional(),
         ]),
     row("blpop", -3, WRITE | BLOCKING, LIST, moves::blpop)
+        .across(Across::FirstKey)
         .doc(
             "2.0.0",
             "Removes the first element of the first list that is not empty, or waits for one.",
@@ -53,6 +56,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[keys_before_last(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0).multiple(), double("timeout")]),
     row("brpop", -3, WRITE | BLOCKING, LIST, moves::brpop)
+        .across(Across::FirstKey)
         .doc(
             "2.0.0",
             "Removes the last element of the first list that is not empty, or waits for one.",
@@ -62,6 +66,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[keys_before_last(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0).multiple(), double("timeout")]),
     row("brpoplpush", 4, WRITE | DENYOOM | BLOCKING, LIST, moves::brpoplpush)
+        .across(Across::ListMove)
         .doc("2.2.0", "Moves the last element of a list to the head of another, or waits for one.", "O(1)")
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
         .history(FRACTIONAL_TIMEOUT)
@@ -85,6 +90,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
     row("lmove", 5, WRITE | DENYOOM, LIST, moves::lmove)
+        .across(Across::ListMove)
         .doc("6.2.0", "Moves an element from one list to another.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])
         .args(&[key("source", 0), key("destination", 1), one_of("wherefrom", SIDES), one_of("whereto", SIDES)]),
@@ -99,6 +105,7 @@ pub static ROWS: &[CommandSpec] = &[
             block("batch", BATCH).optional(),
         ]),
     row("lmpop", -4, WRITE, LIST, moves::lmpop)
+        .across(Across::FirstKey)
         .doc(
             "7.0.0",
             "Removes elements from the first list that is not empty.",
@@ -158,6 +165,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0), integer("count").since("6.2.0").optional()]),
     row("rpoplpush", 3, WRITE | DENYOOM, LIST, moves::rpoplpush)
+        .across(Across::ListMove)
         .doc("1.2.0", "Moves the last element of a list to the head of another.", "O(1)")
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])

@@ -332,6 +332,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
         ]),
     row("swapdb", 3, WRITE | FAST | ALL_SLOTS | REPLACES_DATABASES, KEYSPACE | DANGEROUS, generic::swapdb)
+        .spread(Spread::Shards(Merge::First))
         .databases(Databases::Swaps)
         .doc("4.0.0", "Exchanges two databases.", "O(N), N: clients that watch or wait for keys of either")
         .args(&[integer("index1"), integer("index2")]),

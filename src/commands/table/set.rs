@@ -62,6 +62,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0), string("member").multiple()]),
     row("smove", 4, WRITE | FAST, SET, set::smove)
+        .across(Across::SetMove)
         .doc("1.0.0", "Moves a member from one set to another.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])
         .args(&[key("source", 0), key("destination", 1), string("member")]),

@@ -41,6 +41,7 @@ const TRIMMED_KEY: &[KeySpec] = &[key_at(1, RW | DELETE)];
 
 pub static ROWS: &[CommandSpec] = &[
     row("bzmpop", -5, WRITE | BLOCKING, zset::bzmpop)
+        .across(Across::FirstKey)
         .doc(
             "7.0.0",
             "Removes members from an end of the first sorted set that is not empty, or waits for one.",
@@ -49,6 +50,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[counted_keys_at(2, RW | ACCESS | DELETE)])
         .args(&[double("timeout"), NUMKEYS, key("key", 0).multiple(), END, COUNT]),
     row("bzpopmax", -3, WRITE | FAST | BLOCKING, zset::bzpopmax)
+        .across(Across::FirstKey)
         .doc(
             "5.0.0",
             "Removes the member with the highest score from the first sorted set that is not empty, or waits for one.",
@@ -58,6 +60,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(BLOCKING_KEYS)
         .args(&[key("key", 0).multiple(), double("timeout")]),
     row("bzpopmin", -3, WRITE | FAST | BLOCKING, zset::bzpopmin)
+        .across(Across::FirstKey)
         .doc(
             "5.0.0",
             "Removes the member with the lowest score from the first sorted set that is not empty, or waits for one.",
@@ -147,6 +150,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(READ_KEY)
         .args(&[key("key", 0), string("min"), string("max")]),
     row("zmpop", -4, WRITE, zset::zmpop)
+        .across(Across::FirstKey)
         .doc(
             "7.0.0",
             "Removes members from an end of the first sorted set that is not empty.",

@@ -235,11 +235,13 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0), string("start"), string("end"), COUNT]),
     row("xread", -4, READONLY | BLOCKING, stream::xread)
+        .across(Across::Streams)
         .doc("5.0.0", "Reads the entries after an ID in each of several streams, or waits for new ones.", "")
         .keys(&[streams_keys(1)])
         .find_keys_with(stream::find_xread_keys)
         .args(&[COUNT, integer("milliseconds").token("BLOCK").optional(), STREAMS]),
     row("xreadgroup", -7, WRITE | BLOCKING, stream::xreadgroup)
+        .across(Across::Streams)
         .doc(
             "5.0.0",
             "Reads new or pending entries of streams for a consumer of a group.",

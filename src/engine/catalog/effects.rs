@@ -11,6 +11,7 @@ use cairn_search::{Definitions, Encoder, Item, ItemName, Synonyms, Version};
 
 use super::{Catalog, HistoryNotes};
 use crate::base::key_slot::SlotId;
+use crate::cluster::transactions::record::TransactionRecord;
 use crate::log::record::{self, EncodedEffect, OwnedEffect, RecordHeader, RecordKind};
 
 /// An effect ends after the field with which it reaches this size.
@@ -38,6 +39,11 @@ impl CatalogEffects {
             _ if old.rules == new.rules => {}
             Some(rules) => effects.push(&[b"HSET", b"rules:", b"all:", rules]),
             None => effects.push(&[b"DEL", b"rules:"]),
+        }
+        for id in new.transactions.differing_keys(&old.transactions, |one, other| one == other) {
+            transaction_effect(&id.to_string(), new.transactions.get(id).map(Arc::as_ref), |effect| {
+                effects.push(effect)
+            });
         }
         effects
     }
@@ -140,6 +146,15 @@ impl CatalogEffects {
             records.resize(start + record::record_bytes(effect.bytes().len()), 0);
             record::write_encoded(&mut records[start..], header, effect, 0);
         }
+    }
+}
+
+/// Calls `add` with the effect that stores or removes the record of a transaction.
+pub fn transaction_effect(id: &str, record: Option<&TransactionRecord>, add: impl FnOnce(&[&[u8]])) {
+    let key = [b"transaction:", id.as_bytes()].concat();
+    match record {
+        Some(record) => add(&[b"HSET", &key, b"all:", record.stored_form()]),
+        None => add(&[b"DEL", &key]),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The *catalog*: the part of the data set that belongs to no key. It has the libraries of functions, the definitions
 //! of indexes, and the rules that keep keys together. RDB files and full syncs carry it as a list of *items*: one for all
 //! rules, and one for each library, index and dictionary. In a cluster, a last item has the versions of the indexes.
+//! The records of transactions across shards belong to one shard, so only its replicas get them.
 //!
 //! A change makes a new catalog, which shares all unchanged parts with the old one. So a running function keeps its
 //! library, and a failed change has no effect. The log gets the difference, as [`effects`] of the slot
@@ -18,7 +19,11 @@ use cairn_search::{Definitions, SharedMap};
 use parking_lot::{Mutex, RwLock};
 
 use super::script::{Function, Library};
+use crate::cluster::transactions::TransactionId;
+use crate::cluster::transactions::record::TransactionRecord;
 use crate::store::placement::Rules;
+
+pub type TransactionRecords = SharedMap<TransactionId, Arc<TransactionRecord>>;
 
 /// Function names are unique, ignoring case. A clone shares the contents.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +33,7 @@ pub struct Catalog {
     pub indexes: Definitions,
     pub rules: Arc<Rules>,
     pub history: HistoryNotes,
+    pub transactions: TransactionRecords,
 }
 
 /// What only the log knows about the past of its catalog. Replicas and RDB files do not get it.
@@ -43,7 +49,7 @@ pub struct HistoryNotes {
 
 impl Catalog {
     pub fn is_empty(&self) -> bool {
-        self.items().next().is_none() && self.indexes.is_empty() && self.history == HistoryNotes::default()
+        self.items_for_replica().next().is_none() && self.indexes.is_empty() && self.history == HistoryNotes::default()
     }
 
     pub fn libraries(&self) -> impl ExactSizeIterator<Item = &Library> {
@@ -54,6 +60,11 @@ impl Catalog {
     pub fn items(&self) -> impl Iterator<Item = &[u8]> {
         let codes = self.libraries().map(|library| &library.code.code[..]);
         self.rules.stored_form().into_iter().chain(codes).chain(self.indexes.stored_forms())
+    }
+
+    /// Returns [`Catalog::items`], and then the records of transactions.
+    pub fn items_for_replica(&self) -> impl Iterator<Item = &[u8]> {
+        self.items().chain(self.transactions.values().map(|record| record.stored_form()))
     }
 
     pub fn clear_libraries(&mut self) {

@@ -1,4 +1,4 @@
-//! Replaces the catalog, and lets the keyspace and the clients follow its rules.
+//! Replaces the catalog, and lets the keyspace, the clients and the holds follow it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,9 @@ impl Engine {
             self.keyspace.rules.store(catalog.rules.clone());
             self.release_key_registrations();
         }
-        self.catalog.replace(catalog);
+        let old = self.catalog.current();
+        self.catalog.replace(catalog.clone());
+        self.cluster.holds.follow_records(&old.transactions, &catalog.transactions);
     }
 
     /// Drops the changes that the running transaction has made to the catalog.

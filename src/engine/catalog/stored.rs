@@ -6,9 +6,10 @@ use cairn_search::{
     Decoder, Definition, Definitions, Dictionary, Item, ItemName, NamedDefinition, Synonyms, TextSet, Version,
 };
 
-use super::HistoryNotes;
 use super::effects::{CatalogEffects, Fields};
+use super::{HistoryNotes, TransactionRecords};
 use crate::base::quoting::one_line;
+use crate::cluster::transactions::record::TransactionRecord;
 use crate::log::record::Record;
 use crate::store::placement::Rules;
 
@@ -59,6 +60,7 @@ pub struct StoredCatalog {
     pub indexes: Definitions,
     pub rules: Rules,
     pub history: HistoryNotes,
+    pub transactions: TransactionRecords,
 }
 
 impl StoredCatalog {
@@ -89,6 +91,10 @@ impl StoredCatalog {
             (b"index", name) => self.decode_item(ItemName::Index(name.to_vec()), fields)?,
             (b"dictionary", name) => self.decode_item(ItemName::Dictionary(name.to_vec()), fields)?,
             (b"rules", b"") if fields.len() == 1 => self.rules = Rules::decode(fields.get(&b"all:"[..])?)?,
+            (b"transaction", _) if fields.len() == 1 => {
+                let record = TransactionRecord::decode(fields.get(&b"all:"[..])?)?;
+                self.transactions.insert(record.head.id, record.into());
+            }
             (b"history", b"") if fields.len() == 3 => {
                 self.history = HistoryNotes {
                     reset_count: number(b"resets:")?,

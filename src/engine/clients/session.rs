@@ -18,6 +18,8 @@ use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
 use crate::cluster::NodeId;
+use crate::engine::cluster::holds::Ticket;
+use crate::engine::cluster::safe_wait::SafeWait;
 use crate::engine::cluster::shared::SharedWait;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::locks::slot_reservations::SlotReservation;
@@ -89,6 +91,21 @@ pub enum BlockedOn {
     Forwarding,
     /// The shared values must be stored, on this node or on a majority.
     Shared(Box<SharedWait>),
+    /// [`Session::hold`] must be granted.
+    Hold,
+    /// The records of transactions must survive a failover.
+    Safe(Box<SafeWait>),
+}
+
+/// The state of commands that run on copies of their keys. See `execution/across/evaluation.rs`.
+#[derive(Default)]
+pub struct Evaluating {
+    pub keys: BTreeSet<(DbIndex, Vec<u8>)>,
+    /// True if a script has needed more than these keys.
+    pub has_failed: bool,
+    /// The first key that was missing, if that was the cause.
+    pub undeclared: Option<(DbIndex, Vec<u8>)>,
+    pub messages: Vec<Vec<Vec<u8>>>,
 }
 
 /// A step of `replication::ack_socket` on a primary.
@@ -219,6 +236,13 @@ pub struct Session {
     pub(crate) space_wait: Cell<Option<SpaceWait>>,
     /// The client's positions in the queues for slots, while long commands block its next request.
     pub slot_reservation: Option<Box<SlotReservation>>,
+    /// The slots that a transaction across shards or a backup holds through this session.
+    pub hold: Option<Box<Ticket>>,
+    /// The place of the next request behind such transactions.
+    pub turn: Option<Box<Ticket>>,
+    pub evaluating: Option<Box<Evaluating>>,
+    /// True while the steps of a transaction across shards run.
+    pub runs_part: bool,
     /// True if the client has ever published a message.
     pub has_published: bool,
     /// True if a shard session has published a message of which its router does not know yet.
@@ -295,6 +319,11 @@ impl Session {
         self.handle.has_flag(flag::SHARD_SESSION)
     }
 
+    /// Returns true if the memory, the role and the disk of this node do not concern the commands of the session.
+    pub fn ignores_node_state(&self) -> bool {
+        self.must_obey() || self.evaluating.is_some()
+    }
+
     /// Returns true for a client of `standalone-port` that expects all keys on this node.
     #[inline]
     pub fn expects_all_slots(&self) -> bool {
@@ -343,6 +372,10 @@ impl Session {
             throttled: false,
             space_wait: Cell::new(None),
             slot_reservation: None,
+            hold: None,
+            turn: None,
+            evaluating: None,
+            runs_part: false,
             has_published: false,
             has_unreported_message: false,
             may_overtake: false,

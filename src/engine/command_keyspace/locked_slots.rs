@@ -43,6 +43,8 @@ pub enum Rerun {
     NextStep,
     /// The command needs a slot of another node. Only for `standalone-port`.
     Elsewhere,
+    /// A transaction across shards holds a slot, and the session has a ticket.
+    Held,
 }
 
 pub struct LockedSlots<'a> {
@@ -226,12 +228,14 @@ impl<'a> LockedSlots<'a> {
         matches!(self.guards, SlotGuards::All(_))
     }
 
-    /// Returns the locked slots. After [`LockedSlots::lock_all`], returns only the hash slots that were used.
+    /// Returns the locked hash slots. After [`LockedSlots::lock_all`], returns only those that were used.
     pub fn touched_slots(&self) -> SmallVec<[SlotId; 16]> {
         match &self.guards {
             SlotGuards::Nothing => SmallVec::new(),
             SlotGuards::One(id, _) => smallvec![*id],
-            SlotGuards::Several(guards) => guards.iter().map(|(id, _)| *id).collect(),
+            SlotGuards::Several(guards) => {
+                guards.iter().map(|(id, _)| *id).filter(|id| *id != SlotId::CATALOG).collect()
+            }
             SlotGuards::All(guards) => SlotId::all().filter(|id| guards[id.index()].is_some()).collect(),
         }
     }

@@ -46,6 +46,7 @@ struct CollectedEffects {
     for_replicas: ReplicationCommands,
     /// True if the catalog has changes that can still be undone.
     includes_catalog: bool,
+    commit_time_ms: Option<u64>,
 }
 
 impl<'a> PendingEffects<'a> {
@@ -115,6 +116,11 @@ impl<'a> PendingEffects<'a> {
     /// See [`Propagator::set_position_in_doubt`].
     pub fn set_position_in_doubt(&self) {
         self.propagator.inspect(|propagator| propagator.set_position_in_doubt());
+    }
+
+    /// Gives the pending effects the Unix time that the parts on the other shards get.
+    pub fn set_commit_time(&mut self, time_ms: u64) {
+        self.collected.get_or_insert_default().commit_time_ms = Some(time_ms);
     }
 
     pub fn includes_catalog(&self) -> bool {
@@ -280,11 +286,12 @@ impl CommandKeyspace<'_> {
         else {
             return Ok(());
         };
-        let CollectedEffects { for_log: effects, for_replicas: commands, includes_catalog } = &mut **collected;
+        let CollectedEffects { for_log: effects, for_replicas: commands, includes_catalog, commit_time_ms } =
+            &mut **collected;
         if !effects.is_empty() {
             // Take the timestamp while all slots of the transaction are locked. Then it is at least as late as all
             // earlier changes of these slots. So a point-in-time restore includes the whole transaction or none of it.
-            effects.set_time(clock::unix_ms().max(self.wall_ms));
+            effects.set_time(commit_time_ms.take().unwrap_or_else(|| clock::unix_ms().max(self.wall_ms)));
         }
         let result = {
             let mut write = propagator.begin_write();

@@ -23,6 +23,8 @@ pub struct Replica {
     /// The id of the replica in its cluster, if the replica has announced it.
     pub node_id: Mutex<Option<NodeId>>,
     pub has_ack_socket: AtomicBool,
+    /// Transactions across shards do not wait for the replica until it has acknowledged this offset.
+    pub left_out_until: AtomicU64,
     /// A thread that holds this mutex takes no other lock.
     progress: Mutex<ReplicaProgress>,
 }
@@ -34,6 +36,7 @@ impl Replica {
             options: Mutex::default(),
             node_id: Mutex::default(),
             has_ack_socket: AtomicBool::new(false),
+            left_out_until: AtomicU64::new(0),
             progress: Mutex::default(),
         }
     }

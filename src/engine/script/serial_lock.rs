@@ -18,6 +18,10 @@ pub struct SerialLock(Mutex<()>);
 pub type SerialGuard<'a> = MutexGuard<'a, ()>;
 
 impl SerialLock {
+    pub fn is_locked(&self) -> bool {
+        self.0.is_locked()
+    }
+
     /// Takes the lock. Returns `None` if another script holds it and `keep_waiting` returns false.
     pub fn try_lock_while(&self, mut keep_waiting: impl FnMut() -> bool) -> Option<SerialGuard<'_>> {
         loop {

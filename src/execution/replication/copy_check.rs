@@ -168,7 +168,7 @@ fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
 #[inline]
 pub fn begin_local_write(cx: &mut Cx<'_>) {
     let engine = cx.engine();
-    if engine.is_replica() && !cx.session.must_obey() && cx.keyspace.local_expiries.is_none() {
+    if engine.is_replica() && !cx.session.ignores_node_state() && cx.keyspace.local_expiries.is_none() {
         engine.note_inexact_copy("a client writes to this replica");
         cx.keyspace.on_expired = OnExpired::Remove;
         cx.keyspace.local_expiries = Some(&engine.replication.role.local_expiries);

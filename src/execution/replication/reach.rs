@@ -6,7 +6,8 @@ use crate::execution::CommandLookup;
 use crate::execution::keys;
 use crate::execution::linked_slots::LINKED_WRITE_MARKER;
 use crate::execution::spec::{
-    ADMIN, BEGINS_QUEUE, CHECKS_LINK, CommandGroup, PER_KEY, PUBSUB, REPLACES_DATABASES, RUNS_QUEUE, RUNS_SCRIPT, WRITE,
+    ADMIN, BEGINS_QUEUE, CHECKS_LINK, CommandGroup, PER_KEY, PUBSUB, REPLACES_DATABASES, RUNS_QUEUE, RUNS_SCRIPT,
+    STORES_RECORDS, WRITE,
 };
 use crate::replication::stream_parser::Reach;
 use crate::store::Placement;
@@ -29,6 +30,7 @@ pub fn reach_of(lookup: &CommandLookup, placement: Placement<'_>, args: &[&[u8]]
             // FT.DROPINDEX DD also removes keys, but the stream has a separate DEL for each of them.
             return Reach::Catalog;
         }
+        _ if command.has(STORES_RECORDS) => return Reach::Catalog,
         _ if command.has(PUBSUB) => return Reach::Nothing,
         _ if command.has(ADMIN) && !command.has(WRITE) => return Reach::Server,
         _ => {}

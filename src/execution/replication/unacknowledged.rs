@@ -37,13 +37,19 @@ pub(in crate::execution) fn note_dependency(cx: &mut Cx<'_>, term: u64) {
         u64::MAX
     } else if cx.engine().is_replica() {
         return;
-    } else if slots.has_all_locked() || cx.command.has(SCANS_SLOTS) {
+    } else if slots.has_all_locked()
+        || cx.command.has(SCANS_SLOTS)
+        || matches!(cx.session.blocked_on, Some(BlockedOn::Safe(_)))
+    {
         stream.written_offset()
     } else {
         stream.acks.last_change(&slots.touched_slots())
     };
     let dependency = Some(Dependency { term, offset });
-    if matches!(cx.session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. } | BlockedOn::Pool(_))) {
+    if matches!(
+        cx.session.blocked_on,
+        Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. } | BlockedOn::Pool(_) | BlockedOn::Safe(_))
+    ) {
         cx.session.unacknowledged.of_blocked = dependency;
     } else if !stream.acks.is_acknowledged(offset) {
         cx.session.unacknowledged.of_request = dependency;

@@ -18,6 +18,7 @@ use crate::engine::propagation::effect::Effect;
 use crate::engine::replication::local_sender;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
 use crate::engine::script::{BusyScript, CallResult, Interrupt, Runnable, ScriptHost};
+use crate::execution::across::evaluation::{self, ScriptCall, UNDECLARED_KEY};
 use crate::execution::admission::{Admission, Caller, ScriptLimits};
 use crate::execution::call::run_handler;
 use crate::execution::context::Cx;
@@ -293,6 +294,25 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         Err(self.refuse_command(Some(command), error))
     }
 
+    /// For a script on copies of its keys: returns the result of a command that must not run now.
+    #[cold]
+    fn check_evaluated(
+        &mut self,
+        command: &'static Command,
+        args: &[&[u8]],
+        on_reply: &mut dyn FnMut(&[u8]),
+    ) -> Option<CallResult> {
+        let start = self.cx.reply.len();
+        match evaluation::check_script_call(self.cx, command, args) {
+            ScriptCall::Runs => None,
+            ScriptCall::Refused => Some(CallResult::Rejected(UNDECLARED_KEY.text().into_owned().into())),
+            ScriptCall::Deferred => {
+                on_reply(&self.cx.reply.split_off(start));
+                Some(CallResult::Replied)
+            }
+        }
+    }
+
     fn lock_all_slots(&mut self) -> Result<(), CallResult> {
         if !self.cx.keyspace.slots.has_all_locked() {
             SlotId::all().try_for_each(|slot| self.wait_for_slot(slot))?;
@@ -324,6 +344,11 @@ impl ScriptHost for ScriptContext<'_, '_> {
         let admission = Admission { worker: self.cx.worker };
         if let Err(error) = admission.admit(Caller::Script(&self.limits), self.cx.session, command, args) {
             return self.refuse_command(Some(command), error);
+        }
+        if self.cx.session.evaluating.is_some()
+            && let Some(called) = self.check_evaluated(command, args, on_reply)
+        {
+            return called;
         }
         if let Err(called) = self.lock_keys(command, args) {
             return called;

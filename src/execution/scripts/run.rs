@@ -41,8 +41,8 @@ fn flags_of(runnable: &Runnable) -> ScriptFlags {
 /// instead.
 fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
     let config = cx.config();
-    let must_obey = cx.session.must_obey();
-    if !must_obey && (flags & ALLOW_STALE == 0 || flags & EVAL_COMPAT_MODE != 0) && is_stale_replica(cx.worker) {
+    let ignores_state = cx.session.ignores_node_state();
+    if !ignores_state && (flags & ALLOW_STALE == 0 || flags & EVAL_COMPAT_MODE != 0) && is_stale_replica(cx.worker) {
         return Err(Refusal::StaleReplica.into());
     }
     if flags & EVAL_COMPAT_MODE != 0 {
@@ -54,20 +54,20 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
     if flags & NO_WRITES != 0 {
         return Ok(());
     }
-    if !must_obey && cx.engine().is_replica() && config.replica_read_only {
+    if !ignores_state && cx.engine().is_replica() && config.replica_read_only {
         return Err(Refusal::ReadOnlyReplica.into());
     }
     if is_memory_full(cx) && needs_memory(flags) {
         return Err(Refusal::OutOfMemory.into());
     }
-    if !must_obey && cx.engine().persistence.restrictions() & restriction::SAVE_FAILED != 0 {
+    if !ignores_state && cx.engine().persistence.restrictions() & restriction::SAVE_FAILED != 0 {
         return Err(ReplyError::of_class(
             ErrorClass::ServerState,
             "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Writable \
              scripts are blocked. Use 'no-writes' flag for read only scripts.",
         ));
     }
-    if !must_obey {
+    if !ignores_state {
         check_good_replicas(cx.worker)?;
     }
     if is_read_only(cx.command) {
@@ -77,7 +77,7 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
 }
 
 pub(super) fn is_memory_full(cx: &Cx<'_>) -> bool {
-    !cx.session.must_obey() && cx.worker.is_out_of_memory()
+    !cx.session.ignores_node_state() && cx.worker.is_out_of_memory()
 }
 
 pub fn run_script(

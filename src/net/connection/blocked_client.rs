@@ -7,10 +7,12 @@ use std::task::{Context, Poll, ready};
 use super::delay::RequestDelay;
 use super::{Connection, ConnectionEnd, HeldReplies, wake_at};
 use crate::base::clock;
+use crate::config::choices::AppendFsync;
 use crate::engine::Worker;
 use crate::engine::clients::blocking::UnblockReason;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
+use crate::engine::cluster::safe_wait::SafeWait;
 use crate::engine::cluster::slot_change::SlotChangeWait;
 use crate::engine::pool::PoolCall;
 use crate::execution::Refusal;
@@ -80,6 +82,16 @@ impl Connection {
                 }
                 Poll::Ready(Ok(bytes)) => reply.raw(bytes),
                 Poll::Ready(Err(error)) => reply.error(&error),
+            },
+            BlockedOn::Hold if self.session.hold.as_ref().is_some_and(|hold| hold.is_waiting()) => return true,
+            BlockedOn::Hold => reply.ok(),
+            BlockedOn::Safe(ref mut wait) => match wait.poll(worker, &self.handle, cx.waker()) {
+                Poll::Pending => {
+                    wake_at(&mut self.wait_timer, cx, Some(now_ms + SafeWait::POLL_MS), now_ms);
+                    return true;
+                }
+                Poll::Ready(true) => reply.raw(&wait.reply),
+                Poll::Ready(false) => reply.simple("UNKNOWN"),
             },
             BlockedOn::Replicas { replica_count, offset, deadline_ms } => {
                 let replicas = &worker.engine.replication.replicas;
@@ -179,7 +191,10 @@ impl Connection {
             statistics::record_unblocked(worker, &self.session, blocked_client, 0, text.len());
         }
         let is_job = matches!(self.session.blocked_on, Some(BlockedOn::Job(_)));
-        self.unblock(worker, &text, is_job && is_write(self.handle.last_command.load(Ordering::Relaxed)));
+        let has_changed = is_job && is_write(self.handle.last_command.load(Ordering::Relaxed))
+            || matches!(self.session.blocked_on, Some(BlockedOn::Safe(_)))
+                && worker.config().appendfsync == AppendFsync::Always;
+        self.unblock(worker, &text, has_changed);
         // Poll the task again to send the reply.
         cx.waker().wake_by_ref();
         self.standalone.as_ref().is_some_and(|standalone| standalone.has_repeated_command())
@@ -270,7 +285,13 @@ impl Connection {
     pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
         let is_blocked = matches!(
             self.session.blocked_on,
-            Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. } | BlockedOn::SlotChange(_))
+            Some(
+                BlockedOn::Keys(_)
+                    | BlockedOn::Replicas { .. }
+                    | BlockedOn::Fsync { .. }
+                    | BlockedOn::SlotChange(_)
+                    | BlockedOn::Hold
+            )
         );
         // The commands of a primary must run even if it disconnects.
         let is_paused = matches!(self.delay, Some(RequestDelay::Pause { .. })) && !self.session.must_obey();

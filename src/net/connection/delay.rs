@@ -24,6 +24,8 @@ pub(super) enum RequestDelay {
     /// MIGRATE is sending keys that the request needs. Holds the migration generation at the start of the wait. The
     /// request is retried when the generation changes.
     Migration(u64),
+    /// A transaction across shards holds a slot. The session has a ticket.
+    Held,
     /// The request sends messages, and waits for the earlier requests of other clients.
     Barrier(BarrierWait),
     /// The client does not read its replies, and there is no memory for more.
@@ -56,6 +58,7 @@ impl Connection {
             | DelayReason::LongWork { delay_ms } => Some(RequestDelay::Throttle(Timer::after(delay_ms))),
             DelayReason::SlotsBusy { retry_ms: delay_ms } => Some(RequestDelay::Slots(delay_ms.map(Timer::after))),
             DelayReason::Migration { generation } => Some(RequestDelay::Migration(generation)),
+            DelayReason::Held => Some(RequestDelay::Held),
             DelayReason::EarlierInput => Some(RequestDelay::Barrier(shared.barrier.enter(class, cx.waker().clone()))),
             DelayReason::UnreadReplies => Some(RequestDelay::UnreadReplies),
             DelayReason::Elsewhere if self.session.is_shard_session() => Some(RequestDelay::Leaving),
@@ -68,6 +71,7 @@ impl Connection {
             | DelayReason::Migration { .. } => (true, true),
             DelayReason::Yield => (false, self.can_run_input()),
             DelayReason::Blocked => (true, false),
+            DelayReason::Held => (false, false),
             DelayReason::Elsewhere => (false, false),
             // Neither long work nor a client or node that does not read may stop the messages of others.
             DelayReason::LongWork { .. } | DelayReason::OutputFull { .. } | DelayReason::UnreadReplies => (true, false),
@@ -107,6 +111,7 @@ impl Connection {
                 timer.is_over(cx) || worker.engine.pause.current().is_none_or(|(_, until_ms)| until_ms < *deadline_ms)
             }
             RequestDelay::Migration(generation) => worker.engine.slots.is_migration_over(*generation),
+            RequestDelay::Held => self.session.turn.as_ref().is_none_or(|turn| !turn.is_waiting()),
             RequestDelay::Barrier(wait) => {
                 self.session.may_overtake = !wait.is_over();
                 wait.is_over()

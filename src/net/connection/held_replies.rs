@@ -19,9 +19,8 @@ use crate::engine::Worker;
 use crate::engine::clients::attachments::Attachments;
 use crate::engine::clients::session::DependentReply;
 use crate::execution::Executor;
-use crate::replication::acks::AckStatus;
+use crate::replication::acks::{AckStatus, NO_ACKS_CODE};
 
-const ERROR_CODE: &str = "NOACKS";
 const ERROR_TEXT: &str = "The result is unknown: too few replicas have acknowledged the data of this command";
 
 #[derive(Default)]
@@ -72,12 +71,12 @@ impl HeldReplies {
     #[cold]
     fn replace_unacknowledged(&mut self, worker: &Worker) {
         let acks = &worker.engine.feeds.replication_stream.acks;
-        let (mut bytes, mut copied, error) = (Vec::new(), 0, format!("-{ERROR_CODE} {ERROR_TEXT}\r\n"));
+        let (mut bytes, mut copied, error) = (Vec::new(), 0, format!("-{NO_ACKS_CODE} {ERROR_TEXT}\r\n"));
         for reply in self.dependent.iter().filter(|reply| acks.status(reply.dependency) != AckStatus::Acknowledged) {
             bytes.extend_from_slice(&self.bytes[copied..reply.bytes.start]);
             self.attachments.replace_range(bytes.len()..bytes.len() + reply.bytes.len(), error.len());
             bytes.extend_from_slice(error.as_bytes());
-            worker.engine.statistics.count_error(ERROR_CODE);
+            worker.engine.statistics.count_error(NO_ACKS_CODE);
             copied = reply.bytes.end;
         }
         bytes.extend_from_slice(&self.bytes[copied..]);

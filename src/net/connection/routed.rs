@@ -121,7 +121,7 @@ impl Connection {
                 return self.wait_for_shards(cx, shared, router);
             }
             let read = self.read_for_channel(cx, shared);
-            if read.is_pending() && router.stall().is_some() {
+            if read.is_pending() && router.wake_ms().is_some() {
                 return self.wait_for_shards(cx, shared, router);
             }
             router.has_input_ended = !ready!(read);
@@ -147,10 +147,13 @@ impl Connection {
         let (worker, now_ms) = (&shared.executor.worker, clock::steady_ms());
         match router.stall() {
             Some(stall) if now_ms > stall.since_ms.saturating_add(wait_limit_ms(worker)) => {
-                self.refuse_without_primary(worker)
+                match router.is_in_doubt() {
+                    true => self.close_for_failover("the result of a transaction is unknown"),
+                    false => self.refuse_without_primary(worker),
+                }
             }
-            stall => {
-                wake_at(&mut self.standalone().timer, cx, stall.map(|stall| stall.retry_ms), now_ms);
+            _ => {
+                wake_at(&mut self.standalone().timer, cx, router.wake_ms(), now_ms);
                 Poll::Pending
             }
         }

@@ -249,9 +249,9 @@ type RequestEnds = smallvec::SmallVec<[usize; BATCH_REQUESTS_MAX]>;
 
 /// Returns the limits for the requests of a client.
 pub(super) fn parse_limits(session: &Session, executor: &Executor) -> RequestLimits {
-    // The primary or the source of a move can have a higher limit than this server.
+    // The primary or the source of a move can have a higher limit than this server. A router has checked its client.
     let configured_max = executor.worker.bulk_bytes_max() as i64;
-    let bulk_bytes_max = if session.must_obey() { i64::MAX } else { configured_max };
+    let bulk_bytes_max = if session.must_obey() || session.is_shard_session() { i64::MAX } else { configured_max };
     RequestLimits { bulk_bytes_max, authenticated: !session.needs_auth() }
 }
 

@@ -40,7 +40,7 @@ impl Connection {
         self.report_to_router();
         let hint = match self.session.next_node.take().map(|next| *next) {
             Some((id, is_asking)) => Hint::Node { id, is_asking },
-            None if engine.cluster.topology().is_some_and(|topology| topology.has_open_slot()) => Hint::OpenSlot,
+            None if engine.cluster.topology().is_some_and(|topology| topology.has_moving_slot()) => Hint::MovingSlot,
             None => Hint::None,
         };
         self.send_to_router(SessionStatus::Left, &hint.encode());

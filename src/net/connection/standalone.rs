@@ -251,6 +251,7 @@ impl Connection {
         (self.needed, self.argument_at, self.partial_request) = (0, 0, PartialRequest::default());
         (self.delay, self.delayed_input, self.has_deferred_requests) = (None, None, false);
         (self.session.slot_reservation, self.session.steps, self.session.reply_wait) = (None, None, None);
+        self.session.turn = None;
         self.handle.set_flag(flag::BLOCKED, false);
     }
 

@@ -6,7 +6,7 @@ use crate::base::number::parse_i64;
 use crate::base::random;
 use crate::execution::spread::Merge;
 use crate::resp::ReplyWriter;
-use crate::resp::raw_reply::{integer, is_error, items, text};
+use crate::resp::raw_reply::{integer, is_error, is_null, items, text};
 
 /// SLOWLOG GET and ACL LOG return this many entries by default.
 const LOG_ENTRIES_DEFAULT: i64 = 10;
@@ -60,10 +60,6 @@ pub(super) fn merge(merge: Merge, args: &[&[u8]], answers: &[Answer<'_>], reply:
             write_array(entries.into_iter().take(usize::try_from(count).unwrap_or(usize::MAX)), reply);
         }
     }
-}
-
-fn is_null(reply: &[u8]) -> bool {
-    matches!(reply, b"_\r\n" | b"$-1\r\n" | b"*-1\r\n")
 }
 
 /// Returns the value that follows a name in a map or an array.

@@ -1,7 +1,7 @@
 //! Makes one reply to INFO out of those of all nodes.
 //!
 //! The text is that of the nearest primary. Its figures about keys, memory and commands become sums over all primaries,
-//! and its numbers of clients become sums over all nodes.
+//! and its numbers of clients and of transactions across shards become sums over all nodes.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +9,17 @@ use super::merge::Answer;
 use crate::base::number::format_bytes;
 use crate::resp::{ReplyWriter, raw_reply};
 
-const OF_ALL_NODES: [&str; 3] = ["connected_clients", "blocked_clients", "pubsub_clients"];
+const OF_ALL_NODES: [&str; 9] = [
+    "connected_clients",
+    "blocked_clients",
+    "pubsub_clients",
+    "cross_shard_transactions",
+    "cross_shard_conflicts",
+    "cross_shard_retries",
+    "cross_shard_waits",
+    "cross_shard_takeovers",
+    "cross_shard_undecided",
+];
 const OF_PRIMARIES: [&str; 14] = [
     "used_memory",
     "used_memory_rss",

@@ -15,6 +15,7 @@
 //! | `requests.rs` | sends the requests, in an order that no other client can tell from that of one server |
 //! | `replies.rs` | delivers the replies in the order of the requests, and repeats what a shard has not run |
 //! | `route.rs`, `hint.rs` | one channel, and the reason for its end |
+//! | `transactions/` | runs a request whose keys are on several shards |
 //! | `merge.rs`, `merge_info.rs` | make one reply out of several |
 //!
 //! A router keeps its topology while requests are on their way. So all requests for one key take the same channel. If its
@@ -27,6 +28,7 @@ mod plan;
 mod replies;
 mod requests;
 mod route;
+mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,6 +40,8 @@ pub use self::hint::Hint;
 pub use self::replies::ResultUnknown;
 pub use self::requests::Next;
 use self::route::{Expected, Route};
+use self::transactions::Transaction;
+pub use self::transactions::takeover;
 use super::forwarding::{LinkPurpose, OutgoingLinks};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -83,7 +87,7 @@ struct Pending {
 #[derive(Default)]
 struct Part {
     state: PartState,
-    /// For a split request, the numbers of its keys.
+    /// For WATCH, the numbers of its keys.
     keys: Vec<u32>,
     /// One or more replies.
     replies: Vec<u8>,
@@ -132,6 +136,8 @@ pub struct Router {
     /// By the index of the node in `topology`.
     routes: Vec<Option<Box<Route>>>,
     pending: VecDeque<Pending>,
+    /// Set while the first pending request runs as a transaction across shards.
+    transaction: Option<Box<Transaction>>,
     /// The range of the input that has the pending requests.
     input_start: usize,
     input_end: usize,
@@ -167,6 +173,7 @@ impl Router {
             topology,
             topology_count,
             pending: VecDeque::new(),
+            transaction: None,
             input_start: 0,
             input_end: 0,
             partial_request: PartialRequest::default(),
@@ -197,11 +204,22 @@ impl Router {
         self.stall.filter(|_| self.is_stalled)
     }
 
+    /// Returns the steady time at which the router must go on without new input.
+    pub fn wake_ms(&self) -> Option<u64> {
+        self.stall().map(|stall| stall.retry_ms).or_else(|| self.transaction.as_ref()?.wake_ms())
+    }
+
+    /// Returns true if the first request may have its effect, although it is stalled.
+    pub fn is_in_doubt(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.may_have_effect())
+    }
+
     /// Returns the memory of the replies that wait for their rest, or for other replies.
     pub fn collected_bytes(&self) -> usize {
         let collected = self.pending.iter().take(if self.is_recovering { usize::MAX } else { 1 });
         let of_parts = collected.flat_map(|pending| &pending.parts).map(|part| part.replies.capacity());
-        of_parts.chain(self.routes.iter().flatten().map(|route| route.partial_bytes())).sum()
+        let of_transaction = self.transaction.iter().map(|transaction| transaction.held_bytes());
+        of_parts.chain(of_transaction).chain(self.routes.iter().flatten().map(|route| route.partial_bytes())).sum()
     }
 
     /// Gives the new requests to the links.
@@ -296,6 +314,16 @@ impl Router {
             }
         }
         route.push_command(&[b"CLUSTER", b"PART", b"SESSION", &self.state], expected);
+    }
+
+    /// Records that the client writes to the shard of a node.
+    #[inline]
+    fn note_write(&mut self, client: &mut Client<'_>, node: NodeIndex) {
+        let route = self.prepare_route(client, node);
+        let (shard_id, is_first) = (route.shard_id, !std::mem::replace(&mut route.has_written, true));
+        if is_first && self.writes.iter().all(|writes| writes.shard_id != shard_id) {
+            self.writes.push(ShardWrites { shard_id, unchecked: None });
+        }
     }
 
     /// Gives the client a session on each primary that is new. It may have missed changes there.

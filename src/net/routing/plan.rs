@@ -7,11 +7,10 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::number::parse_u64;
 use crate::cluster::topology::{NodeIndex, SlotOwner};
 use crate::engine::Session;
-use crate::execution::Refusal;
 use crate::execution::keys::KeyPositions;
 use crate::execution::registry::Command;
-use crate::execution::spec::{BLOCKING, READONLY, RUNS_QUEUE, RUNS_SCRIPT};
-use crate::execution::spread::{KeyGroups, Needs, Spread};
+use crate::execution::spec::{BLOCKING, READONLY, REPLACES_DATABASES, RUNS_QUEUE, RUNS_SCRIPT};
+use crate::execution::spread::{Across, Needs, Spread};
 use crate::resp::ReplyError;
 use crate::store::Keyspace;
 
@@ -26,7 +25,7 @@ pub(super) struct Call<'c> {
 /// A part that is not sent yet.
 pub(super) struct Target {
     pub node: NodeIndex,
-    /// For a split request, the numbers of its keys.
+    /// For WATCH, the numbers of its keys.
     pub keys: Vec<u32>,
     pub is_asking: bool,
     pub is_optional: bool,
@@ -43,6 +42,8 @@ pub(super) type Targets = SmallVec<[Target; 1]>;
 pub(super) enum NoPlan {
     /// The request waits for another topology.
     NoOwner,
+    /// It must run as a transaction across shards.
+    SeveralShards,
     Refused(ReplyError),
 }
 
@@ -63,7 +64,7 @@ impl Router {
             (Spread::ByKeys, KeyPositions::One(at)) if !command.names_databases() => {
                 one(self.node_for(placement.slot(args[usize::from(at)]), may_read_here))
             }
-            (Spread::ByKeys, _) => {
+            (Spread::ByKeys | Spread::Split(_), _) => {
                 let mut needs = Needs::default();
                 if command.has(RUNS_QUEUE) {
                     needs = Needs::of_transaction(keyspace, session).map_err(NoPlan::Refused)?;
@@ -76,11 +77,7 @@ impl Router {
                 }
                 one(self.common_node(&needs, may_read_here)?)
             }
-            (Spread::Split(_) | Spread::Watch, _) => {
-                let no_pairs = || NoPlan::Refused(ReplyError::wrong_arity(&command.full_name));
-                let groups = KeyGroups::of_call(command, args).ok_or_else(no_pairs)?;
-                self.split(keyspace, session, &groups, 0..groups.count(), may_read_here)
-            }
+            (Spread::Watch, _) => self.split(keyspace, session, args, 1..args.len() as u32),
             (Spread::Cursor, _) => {
                 let slot = parse_u64(args[1]).and_then(|cursor| SlotId::new((cursor % SLOT_COUNT as u64) as u16));
                 one(slot.map_or(topology.nearest_primary(), |slot| topology.owner_index(slot)))
@@ -88,6 +85,12 @@ impl Router {
             (Spread::AnyShard, _) => one(topology.nearest_primary()),
             (Spread::FirstShard, _) => one(topology.primaries().first().copied()),
             (Spread::Keyspace(_) | Spread::Shards(_), _) if !topology.is_covered() => Err(NoPlan::NoOwner),
+            (Spread::Shards(_), _)
+                if (command.has(REPLACES_DATABASES) || command.spec.across == Across::Rule)
+                    && self.has_several_shards() =>
+            {
+                Err(NoPlan::SeveralShards)
+            }
             (Spread::Keyspace(_) | Spread::Shards(_), _) => {
                 Ok(topology.primaries().iter().copied().map(Target::new).collect())
             }
@@ -117,21 +120,20 @@ impl Router {
         }
         let first = nodes.next().unwrap_or(self.topology.nearest_primary());
         let is_common = nodes.all(|node| node == first) && !(needs.has_all_slots && self.has_several_shards());
-        if is_common { Ok(first) } else { Err(NoPlan::Refused(Refusal::CrossShard.into())) }
+        if is_common { Ok(first) } else { Err(NoPlan::SeveralShards) }
     }
 
-    /// Returns a target for each node that has one of the keys with these numbers.
+    /// Returns a target for each node that has one of the keys at these places of `args`.
     pub(super) fn split(
         &self,
         keyspace: &Keyspace,
         session: &Session,
-        groups: &KeyGroups<'_, '_>,
+        args: &[&[u8]],
         numbers: impl Iterator<Item = u32>,
-        may_read_here: bool,
     ) -> Result<Targets, NoPlan> {
         let (placement, mut targets) = (keyspace.placement(session.db), Targets::new());
         for number in numbers {
-            let node = self.node_for(placement.slot(groups.key(number)), may_read_here).ok_or(NoPlan::NoOwner)?;
+            let node = self.topology.owner_index(placement.slot(args[number as usize])).ok_or(NoPlan::NoOwner)?;
             let at = targets.iter().position(|target| target.node == node).unwrap_or_else(|| {
                 targets.push(Target::new(node));
                 targets.len() - 1

@@ -4,6 +4,7 @@ use std::task::Poll;
 
 use super::merge::{self, Answer};
 use super::plan::Call;
+use super::transactions::Request;
 use super::{Client, Hint, Part, PartState, Pending, Router, merge_info};
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
@@ -49,7 +50,12 @@ impl Router {
         }
         self.read_idle_routes(client);
         let has_replies = |first: &Pending| first.parts.iter().any(|part| !part.replies.is_empty());
-        if !self.messages.is_empty() && !self.is_recovering && !self.pending.front().is_some_and(has_replies) {
+        let is_running = self.transaction.as_ref().is_some_and(|transaction| !transaction.is_waiting_for_data());
+        if !self.messages.is_empty()
+            && !self.is_recovering
+            && !is_running
+            && !self.pending.front().is_some_and(has_replies)
+        {
             self.deliver_messages(client, output);
         }
         Ok(())
@@ -73,7 +79,14 @@ impl Router {
         input: &mut Vec<u8>,
         output: &mut Vec<u8>,
     ) -> Result<bool, ResultUnknown> {
-        if !self.collect(0, input) {
+        if let Some(mut transaction) = self.transaction.take() {
+            let (first, mut args) = (&self.pending[0], Vec::new());
+            parse_again(&input[self.input_start..][..first.len], &mut args);
+            let is_done =
+                self.coordinate(client, &mut transaction, Request { command: first.command, args: &args }, output);
+            self.transaction = Some(transaction).filter(|_| !matches!(is_done, Ok(true)));
+            return is_done;
+        } else if !self.collect(0, input) {
             return Ok(false);
         }
         let first = &mut self.pending[0];
@@ -239,7 +252,7 @@ impl Router {
 
     /// Takes the messages that no reply hides, and removes the routes that have ended.
     #[inline]
-    fn read_idle_routes(&mut self, client: &mut Client<'_>) {
+    pub(super) fn read_idle_routes(&mut self, client: &mut Client<'_>) {
         for node in 0..self.routes.len() {
             let Some(route) = &mut self.routes[node] else { continue };
             if route.take_publication() {
@@ -321,7 +334,7 @@ fn write_reply(pending: &Pending, request: &[u8], primary_count: usize, reply: &
             return true;
         }
         Spread::Keyspace(_) if !is_covered && !has_error => return false,
-        Spread::Split(merge) | Spread::Keyspace(merge) | Spread::Shards(merge) | Spread::Nodes(merge) => merge,
+        Spread::Keyspace(merge) | Spread::Shards(merge) | Spread::Nodes(merge) => merge,
         Spread::WrittenShards => Merge::Min,
         Spread::Publish => Merge::Sum,
         _ => Merge::First,

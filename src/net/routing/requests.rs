@@ -10,7 +10,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::plan::{Call, NoPlan, Target, Targets};
 use super::route::{Expected, Route};
-use super::{Client, Hint, Part, PartState, Pending, Resend, Router, ShardWrites, listens};
+use super::{Client, Hint, Part, PartState, Pending, Resend, Router, Transaction, listens};
 use crate::base::random;
 use crate::cluster::topology::NodeIndex;
 use crate::engine::clients::session::ReplyMode;
@@ -18,10 +18,11 @@ use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::script::Runnable;
 use crate::engine::{Session, Worker};
 use crate::execution::acl_check;
+use crate::execution::keys::{self, KeyPositions};
 use crate::execution::registry::{self, Command, CommandId};
 use crate::execution::scripts::{self, ScriptRef};
 use crate::execution::spec::{BLOCKING, PUBLISHES, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
-use crate::execution::spread::{self, KeyGroups, Merge, Spread};
+use crate::execution::spread::{self, Merge, Spread};
 use crate::resp::parser::{self, Parsed, RequestLimits};
 use crate::resp::{ReplyWriter, encode_command};
 
@@ -179,6 +180,7 @@ impl Router {
         let mut targets = match self.plan(keyspace, client.session, call, may_read_here) {
             Ok(targets) => targets,
             Err(NoPlan::NoOwner) => return self.wait_for_node(),
+            Err(NoPlan::SeveralShards) => return self.begin_transaction(client, pending),
             Err(NoPlan::Refused(error)) => {
                 let mut part = Part::default();
                 client.executor.worker.engine.statistics.count_error(error.code());
@@ -188,6 +190,9 @@ impl Router {
                 return true;
             }
         };
+        if resend.is_some_and(|resend| resend.hint == Hint::MovingSlot) && may_be_divided(client, call) {
+            return self.begin_transaction(client, pending);
+        }
         resend.inspect(|resend| self.follow_hint(&mut targets, resend.hint));
         let is_whole = targets.len() == 1 && !is_for_all(command);
         if !self.may_follow_earlier(command, &targets, is_whole)
@@ -199,6 +204,19 @@ impl Router {
         }
         pending.is_merged = !is_whole;
         pending.parts = targets.into_iter().map(|target| self.send_part(client, call, target, is_whole)).collect();
+        true
+    }
+
+    /// Lets a request run as a transaction across shards. Returns false if it must wait for the earlier requests.
+    fn begin_transaction(&mut self, client: &mut Client<'_>, pending: &mut Pending) -> bool {
+        if !self.pending.is_empty() && !self.is_recovering
+            || self.publisher.is_some() && self.begin_fence(client, pending.command, NodeIndex::MAX)
+        {
+            return false;
+        }
+        (pending.parts, pending.is_merged, pending.is_alone) = (SmallVec::new(), false, true);
+        self.transaction = Some(Transaction::new());
+        client.waker.wake_by_ref();
         true
     }
 
@@ -243,9 +261,9 @@ impl Router {
         let mut targets = Targets::new();
         for part in &pending.parts {
             let PartState::Unsent(resend) = &part.state else { continue };
-            if let Some(groups) = KeyGroups::of_call(call.command, call.args).filter(|_| !part.keys.is_empty()) {
+            if !part.keys.is_empty() {
                 let (keyspace, numbers) = (&client.executor.worker.engine.keyspace, part.keys.iter().copied());
-                let Ok(mut split) = self.split(keyspace, client.session, &groups, numbers, false) else {
+                let Ok(mut split) = self.split(keyspace, client.session, call.args, numbers) else {
                     return self.wait_for_node();
                 };
                 self.follow_hint(&mut split, resend.hint);
@@ -275,7 +293,7 @@ impl Router {
                 }
             }
             // Repeated halving ends with parts whose keys are all on one of the two nodes.
-            (Hint::OpenSlot, [target]) if target.keys.len() > 1 => {
+            (Hint::MovingSlot, [target]) if target.keys.len() > 1 => {
                 let (node, keys) = (target.node, target.keys.split_off(target.keys.len() / 2));
                 targets.push(Target { keys, ..Target::new(node) });
             }
@@ -346,9 +364,9 @@ impl Router {
                 route.push_request(bytes);
             }
             _ if is_whole => route.push_request(bytes),
-            Spread::Split(_) | Spread::Watch => {
-                let groups = KeyGroups::of_call(command, args).expect("the plan has split the request");
-                route.push_command(&groups.call_for(keys.iter().copied()), Expected::Awaited);
+            Spread::Watch => {
+                let words = [0].iter().chain(&keys).map(|at| args[*at as usize]);
+                route.push_command(&words.collect::<Vec<_>>(), Expected::Awaited);
                 part.keys = keys;
             }
             Spread::Keyspace(_) | Spread::Info if part.is_primary => {
@@ -366,14 +384,22 @@ impl Router {
             }
             _ => route.push_request(bytes),
         }
-        if command.has(WRITE | RUNS_SCRIPT | RUNS_QUEUE) && !std::mem::replace(&mut route.has_written, true) {
-            let shard_id = route.shard_id;
-            if self.writes.iter().all(|writes| writes.shard_id != shard_id) {
-                self.writes.push(ShardWrites { shard_id, unchecked: None });
-            }
+        if command.has(WRITE | RUNS_SCRIPT | RUNS_QUEUE) && !route.has_written {
+            self.note_write(client, node);
         }
         part
     }
+}
+
+/// Returns true if a request that one shard has refused during a move can run in parts. A script may need keys that it has not
+/// declared, so it waits.
+fn may_be_divided(client: &Client<'_>, Call { command, args, .. }: Call<'_>) -> bool {
+    let key_count = match command.has(RUNS_QUEUE) {
+        true if queued_calls(client.session).any(|(command, _)| command.has(RUNS_SCRIPT)) => 0,
+        true => queued_calls(client.session).map(|(command, args)| keys::of_call(command, 0, &args).len()).sum(),
+        false => keys::of_call(command, 0, args).len(),
+    };
+    key_count > 1 && !command.has(RUNS_SCRIPT) && command.spread != Spread::Watch
 }
 
 /// Returns true if the reply needs a merge even if it comes from one node.
@@ -385,8 +411,8 @@ fn is_for_all(command: &Command) -> bool {
 #[inline]
 fn needs_router(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
     // A shard checks the rights itself. But a refused request must run on no shard, and change nothing here.
-    let is_checked =
-        session.is_restricted() && (command.spread != Spread::ByKeys || command.has(RUNS_SCRIPT | RUNS_QUEUE));
+    let is_checked = session.is_restricted()
+        && (command.names_databases() || !matches!(command.key_positions, KeyPositions::One(_)));
     let is_denied =
         is_checked && session.user().is_some_and(|user| acl_check::check(user, command, args, session.db).is_err());
     command.spec.accepts(args.len()) && !spread::runs_here(session, command) && !session.in_pubsub_mode() && !is_denied

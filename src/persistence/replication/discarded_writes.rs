@@ -113,6 +113,11 @@ impl DiscardedWrites<'_> {
                     }
                 }
                 Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
+                Reach::Catalog if command.arguments[0].eq_ignore_ascii_case(b"CLUSTER") => {
+                    self.remarks.insert(
+                        "Take care: the new primary runs the parts of transactions across shards itself".into(),
+                    );
+                }
                 Reach::Catalog if !command.arguments[0].eq_ignore_ascii_case(b"FUNCTION") => {
                     self.add(command.database, command.arguments);
                 }

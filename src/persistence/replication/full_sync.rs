@@ -15,6 +15,7 @@ use cairn_search::Definitions;
 use super::slot_copy_writer;
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
+use crate::cluster::transactions::record::TransactionRecord;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::catalog::Catalog;
@@ -124,13 +125,19 @@ fn write_live_rdb(
         }
     };
     check_catalog(engine, full_sync, &catalog)?;
-    write_rdb(engine, full_sync, config, (cursor, catalog.items(), selected_db), |keys| {
+    write_rdb(engine, full_sync, config, (cursor, items_for(full_sync, &catalog), selected_db), |keys| {
         let _observer = observer;
         live_snapshot::write_keys(engine, &reader, keys, pacer, &|| {
             check_keys(engine, full_sync, &reader)?;
             full_sync.check_needed()
         })
     })
+}
+
+/// Only a replica gets the records of transactions.
+pub(super) fn items_for<'c>(full_sync: &FullSync, catalog: &'c Catalog) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    let is_replica = full_sync.has_stream && full_sync.content.peer.has(Feature::Transactions);
+    catalog.items_for_replica().filter(move |item| is_replica || !TransactionRecord::is_stored_form(item))
 }
 
 /// Fails if the reader has found a key that the replicas cannot hold.

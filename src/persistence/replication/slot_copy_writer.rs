@@ -49,7 +49,8 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
     };
     // A replica without indexes cannot read the versions of removed ones.
     let lacks_indexes = !full_sync.content.peer.has(Feature::Search);
-    let mut items = catalog.items().filter(|item| !(lacks_indexes && Definitions::is_stored_form(item)));
+    let mut items = super::full_sync::items_for(full_sync, &catalog)
+        .filter(|item| !(lacks_indexes && Definitions::is_stored_form(item)));
     items.try_for_each(|code| output.send(|| slot_copy::encode_catalog_item(code)))?;
     let outcome = std::thread::scope(|scope| {
         let spawn = |reader| {

@@ -3,13 +3,18 @@
 //! The work has rounds. Each round asks the owners of the missing slots for a snapshot. The file gets only the slots that the
 //! node owned both before and after the snapshot began. Its epoch must be the same at both times, because a slot may
 //! have moved away and back in between.
+//!
+//! With transactions across shards, all files must come from one round. See `pause.rs`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::download::{Downloader, Failure};
+use parking_lot::Mutex;
+
+use super::download::{Download, Downloader, Failure};
 use super::manifest::{Part, part_name};
+use super::pause::TransactionPause;
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
 use crate::tool::cluster::Credentials;
@@ -28,7 +33,7 @@ type Task = (String, SlotSet);
 pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part>, ToolError> {
     let (credentials, timeout_ms) = (downloader.credentials, downloader.timeout.as_millis() as u64);
     let mut nodes = view::read_if_cluster(&mut Client::connect(server, credentials)?)?;
-    let (mut parts, mut missing) = (Vec::new(), SlotSet::all());
+    let (mut parts, mut missing) = (Vec::<Part>::new(), SlotSet::all());
     let (mut deadline_ms, mut pause_ms) = (None, *PAUSE_MS.start());
     loop {
         let (tasks, mut reasons) = match &mut nodes {
@@ -36,16 +41,12 @@ pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part
             Some(nodes) => plan_round(nodes, credentials, &missing),
         };
         let count_before = parts.len();
-        for result in in_parallel(&tasks, |task| copy_slots(task, downloader)) {
-            match result {
-                Ok(part) => {
-                    missing = missing.without(&part.slots);
-                    parts.push(part);
-                }
-                Err(Failure::Temporary(reason)) => reasons.push(reason.to_string()),
-                Err(Failure::Permanent(reason)) => return Err(reason),
-            }
+        match copy_round(&tasks, &missing, downloader, &mut reasons) {
+            Ok(copied) => parts.extend(copied),
+            Err(Failure::Temporary(reason)) => reasons.push(reason.to_string()),
+            Err(Failure::Permanent(reason)) => return Err(reason),
         }
+        missing = parts.iter().fold(SlotSet::all(), |missing, part| missing.without(&part.slots));
         let Some(first) = missing.iter().next() else { return Ok(parts) };
         let now_ms = clock::steady_ms();
         if parts.len() > count_before {
@@ -61,6 +62,53 @@ pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part
         std::thread::sleep(Duration::from_millis(pause_ms));
         pause_ms = (2 * pause_ms).min(*PAUSE_MS.end());
     }
+}
+
+/// Returns the files that were written. Adds the reasons why other tasks have none.
+fn copy_round(
+    tasks: &[Task],
+    missing: &SlotSet,
+    downloader: &Downloader<'_>,
+    reasons: &mut Vec<String>,
+) -> Result<Vec<Part>, Failure> {
+    let addresses = tasks.iter().map(|(address, _)| &address[..]).filter(|_| tasks.len() > 1 || tasks[0].1 != *missing);
+    let pause = TransactionPause::begin(addresses, downloader.credentials)?;
+    let is_all_or_nothing = pause.is_needed();
+    let begun = in_parallel(tasks, |task| begin_copy(task, downloader));
+    pause.end()?;
+    let downloads: Vec<_> = successes(begun, reasons)?.into_iter().map(|download| Mutex::new(Some(download))).collect();
+    let slots_of = |download: &Mutex<Option<(Download<'_>, SlotSet)>>| download.lock().as_ref().map(|it| it.1.clone());
+    if is_all_or_nothing
+        && !downloads.iter().filter_map(slots_of).fold(missing.clone(), |left, it| left.without(&it)).is_empty()
+    {
+        return Ok(Vec::new());
+    }
+    let store = |download: &Mutex<Option<(Download<'_>, SlotSet)>>| {
+        let (download, slots) = download.lock().take().expect("each download is stored once");
+        let name = part_name(slots.iter().next().expect("a download has a slot"));
+        download.store(name, slots).map(|(part, _)| part)
+    };
+    let parts = successes(in_parallel(&downloads, store), reasons)?;
+    if is_all_or_nothing && parts.len() < downloads.len() {
+        for path in parts.iter().map(|part| downloader.directory.join(&part.file)) {
+            std::fs::remove_file(&path).map_err(|error| Failure::Permanent(ToolError::file(&path, error)))?;
+        }
+        return Ok(Vec::new());
+    }
+    Ok(parts)
+}
+
+/// Fails after a permanent failure, and adds the other failures to `reasons`.
+fn successes<T>(results: Vec<Result<T, Failure>>, reasons: &mut Vec<String>) -> Result<Vec<T>, Failure> {
+    let mut values = Vec::new();
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(Failure::Temporary(reason)) => reasons.push(reason.to_string()),
+            Err(permanent) => return Err(permanent),
+        }
+    }
+    Ok(values)
 }
 
 /// Finds the owners of the missing slots, and updates `nodes`. Also returns the reasons why slots may have no task.
@@ -122,7 +170,11 @@ impl Ownership {
     }
 }
 
-fn copy_slots((address, wanted): &Task, downloader: &Downloader<'_>) -> Result<Part, Failure> {
+/// Fixes the instant of a node. Also returns the slots that its snapshot has.
+fn begin_copy<'d>(
+    (address, wanted): &Task,
+    downloader: &'d Downloader<'_>,
+) -> Result<(Download<'d>, SlotSet), Failure> {
     let mut client = Client::connect(address, downloader.credentials)?;
     client.require_same_process()?;
     let before = Ownership::read(&mut client, address)?;
@@ -135,7 +187,8 @@ fn copy_slots((address, wanted): &Task, downloader: &Downloader<'_>) -> Result<P
         return Err(Failure::Temporary(format!("{address} is still writing an older snapshot").into()));
     }
     let slots = wanted.common(&before.slots).common(&after.slots);
-    let first = slots.iter().next().filter(|_| before.epoch == after.epoch);
-    let first = first.ok_or_else(|| Failure::Temporary(format!("the slots of {address} have changed").into()))?;
-    download.store(part_name(first), slots).map(|(part, _)| part)
+    if slots.is_empty() || before.epoch != after.epoch {
+        return Err(Failure::Temporary(format!("the slots of {address} have changed").into()));
+    }
+    Ok((download, slots))
 }

@@ -13,6 +13,7 @@ mod earlier;
 mod live;
 pub(super) mod load;
 pub mod manifest;
+mod pause;
 mod pipeline;
 mod source;
 mod staging;

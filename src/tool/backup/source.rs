@@ -18,6 +18,7 @@ use crate::base::{clock, glob};
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::persistence::catalog::{load_index, load_rules};
+use crate::rdb::TRANSACTION_MAGIC;
 use crate::rdb::key_slots::{KeySlots, placement_in};
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::store::placement::Rules;
@@ -123,7 +124,7 @@ impl Source {
                 unused_count += 1;
                 Ok(())
             }
-            RdbEvent::CatalogItem(_) if !self.patterns.is_empty() => Ok(()),
+            RdbEvent::CatalogItem(item) if !self.patterns.is_empty() || item.starts_with(TRANSACTION_MAGIC) => Ok(()),
             RdbEvent::CatalogItem(entry) if Definitions::is_stored_form(entry) => Ok(load_index(&mut indexes, entry)?),
             RdbEvent::CatalogItem(entry) if Rules::is_stored_form(entry) => {
                 self.placement_rules.extend(load_rules(entry)?.all().iter().map(|rule| (rule.db, rule.prefix.clone())));

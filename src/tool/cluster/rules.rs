@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 
 use super::client::Client;
-use super::view::{self, NodeReport, NodeView};
+use super::view::{self, NodeReport, NodeView, standalone_address};
 use super::{Credentials, NodeArguments};
 use crate::base::glob;
 use crate::base::key_slot::SlotId;
@@ -161,7 +161,10 @@ pub fn add(seed: &str, credentials: &Credentials, db: DbIndex, prefix: &[u8]) ->
     let mut members = connect(seed, credentials)?;
     let rule = match members.iter().find_map(|member| member.find(db, prefix)) {
         Some(begun) => begun,
-        None => choose_slot(&mut members, db, prefix)?,
+        None => match choose_slot(&mut members, db, prefix)? {
+            (rule, 0 | 1) => rule,
+            (rule, _) => gather_keys(&mut members, credentials, &rule).map(|()| rule)?,
+        },
     };
     // A shard with the rule takes no matching keys. So the owner is last: until then, all can be undone.
     members.sort_by_key(|member| member.view.owns(rule.slot.number()));
@@ -179,8 +182,19 @@ pub fn add(seed: &str, credentials: &Credentials, db: DbIndex, prefix: &[u8]) ->
     Ok(rule)
 }
 
-/// Chooses a slot of the shard that has the keys.
-fn choose_slot(members: &mut [Member], db: DbIndex, prefix: &[u8]) -> Result<Rule, ToolError> {
+/// Adds a rule whose keys are on several shards, in one transaction.
+fn gather_keys(members: &mut [Member], credentials: &Credentials, rule: &Rule) -> Result<(), ToolError> {
+    let Member { view, client, .. } =
+        members.iter_mut().find(|it| it.view.owns(rule.slot.number())).ok_or("the slot has no owner")?;
+    let address = standalone_address(view, client, credentials.tls)?;
+    send_rule(&mut Client::connect_within(&address, credentials, REPLY_TIMEOUT)?, rule).map_err(|error| {
+        error.with_note("Several shards have matching keys. If they are too large, remove some, or shrink the cluster to one shard.")
+    })?;
+    members.iter_mut().try_for_each(|member| read(&mut member.client).map(|rules| member.rules = rules))
+}
+
+/// Chooses a slot. If only one shard has matching keys, it keeps them. Also returns the number of such shards.
+fn choose_slot(members: &mut [Member], db: DbIndex, prefix: &[u8]) -> Result<(Rule, usize), ToolError> {
     let slot = SlotId::of_key(&[format!("{db}:").as_bytes(), prefix].concat());
     let (mut rule, mut holders) = (Rule { db, prefix: prefix.into(), slot }, Vec::new());
     for member in members.iter_mut().filter(|member| member.view.slot_count() > 0) {
@@ -188,18 +202,12 @@ fn choose_slot(members: &mut [Member], db: DbIndex, prefix: &[u8]) -> Result<Rul
             holders.push(member.view.slot_set());
         }
     }
-    match &holders[..] {
-        [slots] if !slots.contains(slot) => rule.slot = slots.iter().nth(slot.index() % slots.len()).unwrap_or(slot),
-        [] | [_] => {}
-        several => {
-            return Err(format!(
-                "{} shards have some of {rule}. First remove these keys, or shrink the cluster to one shard",
-                several.len()
-            )
-            .into());
-        }
+    if let [slots] = &holders[..]
+        && !slots.contains(slot)
+    {
+        rule.slot = slots.iter().nth(slot.index() % slots.len()).unwrap_or(slot);
     }
-    Ok(rule)
+    Ok((rule, holders.len()))
 }
 
 fn remove(seed: &str, credentials: &Credentials, db: DbIndex, prefix: &[u8]) -> Result<(), ToolError> {

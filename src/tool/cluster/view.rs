@@ -278,6 +278,14 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
     Ok(primaries)
 }
 
+pub fn standalone_address(node: &NodeView, client: &mut Client, has_tls: bool) -> Result<String, ToolError> {
+    let name = if has_tls { "standalone-tls-port" } else { "standalone-port" };
+    match client.run(&["CONFIG", "GET", name])?.entry_text(name).as_str() {
+        "" | "0" => Err(format!("{} has no {name}. Start each node of the group with one", node.address).into()),
+        port => Ok(format!("{}:{port}", split_address(node.client_address()).0)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,6 +91,9 @@ impl<'t> Info<'t> {
                 out.add("redis_db_avg_ttl_seconds", &[("db", field)], item_number(value, "avg_ttl") / 1e3);
             } else if is_numbered(field, "search_index") {
                 add_index(out, value);
+            } else if is_numbered(field, "cross_shard_prefix") {
+                let labels = ["db", "prefix"].map(|name| (name, item(value, ',', name)));
+                out.add("cairn_cross_shard_prefix_transactions_total", &labels, item_number(value, "transactions"));
             } else if is_numbered(field, "slave") {
                 self.add_replica(out, value);
             } else if let Some((number, name)) = parse_number(value).zip(metric_name(field)) {

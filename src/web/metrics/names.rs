@@ -13,6 +13,8 @@ pub(super) fn metric_name(field: &str) -> Option<String> {
         own if own.starts_with("log_") => return Some(format!("cairn_{own}")),
         name if let Some(part) = name.strip_prefix("used_cpu_") => &format!("cpu_{part}_seconds_total"),
         name if let Some(part) = name.strip_prefix("used_memory_") => &format!("memory_used_{part}_bytes"),
+        "cross_shard_undecided" => return Some(format!("cairn_{field}")),
+        own if own.starts_with("cross_shard_") => return Some(format!("cairn_{own}_total")),
         "active_defrag_hits" => "defrag_hits",
         "active_defrag_key_hits" => "defrag_key_hits",
         "active_defrag_key_misses" => "defrag_key_misses",

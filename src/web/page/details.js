@@ -29,6 +29,21 @@ function writeState(node) {
   return Number(log_write_delay_ms) > 0 ? `delayed by ${log_write_delay_ms} ms` : "accepted";
 }
 
+/** @param {Record<string, string>} info @returns {Record<string, string>} */
+function crossShardFacts(info) {
+  /** @param {string} name */
+  const count = (name) => Number(info[`cross_shard_${name}`] ?? 0);
+  if (!count("transactions") && !count("waits") && !count("undecided")) return {};
+  const [, db, prefix] = /^db=(\d+),prefix=(.*),/.exec(info.cross_shard_prefix0 ?? "") ?? [];
+  const rule = `cairn cluster keep-together --db ${db}${prefix ? ` --prefix ${prefix}` : ""}`;
+  return {
+    "Transactions across shards": `${exact(count("transactions"))}, with ${counted(count("conflicts"), "conflict")}`,
+    "Requests that waited for them": exact(count("waits")),
+    "Undecided transactions": exact(count("undecided")),
+    ...(db ? { "Would be faster with": rule } : {}),
+  };
+}
+
 /** @param {Member} node */
 function logState(node) {
   const { figures, error } = node;
@@ -47,6 +62,7 @@ function logState(node) {
   return factList({
     Writes: writeState(node),
     ...(info.aof_enabled === "1" ? logFacts : withoutLog),
+    ...crossShardFacts(info),
     Version: versionOf(node),
   });
 }

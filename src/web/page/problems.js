@@ -17,5 +17,11 @@ export function listProblems({ state, address, nodes }, findings) {
     remedy: `The figures leave these nodes out. ${silent[0]?.error}`,
   };
   const distinct = new Map(findings.map((one) => [one.what, one])).values();
-  return [...(silent.length ? [unreached] : []), ...distinct, ...refusals];
+  const undecided = nodes
+    .filter((node) => Number(node.figures?.info.cross_shard_undecided) > 0)
+    .map((node) => ({
+      what: `${node.address} holds slots for transactions across shards that are undecided.`,
+      remedy: "They end when each of their shards has a working primary.",
+    }));
+  return [...(silent.length ? [unreached] : []), ...distinct, ...undecided, ...refusals];
 }

@@ -10,7 +10,7 @@ use crate::support::{
 };
 
 /// These differ with several shards, or show which node runs them.
-const LEFT_OUT: [&str; 7] = ["SCAN", "SWAPDB", "SORT", "SORT_RO", "CLIENT", "OBJECT", "RANDOMKEY"];
+const LEFT_OUT: [&str; 4] = ["SCAN", "CLIENT", "OBJECT", "RANDOMKEY"];
 
 /// Moves two ranges from shard to shard. A flush makes a move fail.
 fn move_slots(nodes: &[Node], count: &AtomicUsize, is_over: &AtomicBool) {
@@ -30,8 +30,15 @@ fn move_slots(nodes: &[Node], count: &AtomicUsize, is_over: &AtomicBool) {
 fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> bool {
     let tested = pair.tested.try_command(command).unwrap_or_else(|| panic!("{} has no reply", format_command(command)));
     let is_exec = command[0].eq_ignore_ascii_case(b"EXEC");
-    let is_refused =
-        tested.is_error() && (tested.error().contains("CROSSSLOT") || tested.error().contains("several shards"));
+    let is_about = |word: &str| {
+        is_exec && pair.queued.to_string().to_uppercase().contains(word)
+            || command[0].eq_ignore_ascii_case(word.as_bytes())
+    };
+    let has_error = |text: &str| tested.is_error() && tested.error().contains(text);
+    // Patterns can name keys of any shard. In a transaction, no command may use all keys before one that needs several shards.
+    let is_refused = has_error("CROSSSLOT")
+        && ["SORT", "SORT_RO", "KEYS", "DBSIZE", "FLUSH", "SWAPDB"].into_iter().any(is_about)
+        || ["option of SORT denied", "same rules", "change its connection"].into_iter().any(has_error);
     // A move of a watched key aborts the transaction.
     if is_refused || is_exec && has_watched && tested == Reply::Null {
         if is_exec {

@@ -22,13 +22,8 @@ fn each_node_serves_all_keys() {
             DBSIZE                          => :3
             INFO keyspace                   => contains "db0:keys=3,expires=0"
             KEYS [a]                        => ["a"]
-            RENAME a b                      => contains "CROSSSLOT"
             EVAL "return redis.call('keys', '{b}*')" 1 b => []
-            MSETNX a 1 b 2                  => contains "CROSSSLOT"
-            MULTI
-            INCR a
-            INCR b
-            EXEC                            => contains "CROSSSLOT"
+            MSETNX a 1 b 2                  => :0
             MULTI
             INCR a
             SELECT 5
@@ -47,7 +42,6 @@ fn each_node_serves_all_keys() {
             TS.MADD {a}t 5 1 {b}t 6 1       => [:5 :6]
             TS.QUERYINDEX kind=x            => [_ _]
             TS.CREATERULE {a}t {b}t AGGREGATION avg 10 => contains "CROSSSLOT"
-            SWAPDB 0 1                      => -ERR SWAPDB is not allowed with several shards
             DEL a b c none                  => :3
             SET b 1
             WAIT 0 0                        => :0..1

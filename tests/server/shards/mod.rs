@@ -5,6 +5,8 @@ mod growth;
 mod keyspace;
 mod rules;
 mod sessions;
+mod transactions;
+mod transfers;
 
 use std::collections::BTreeSet;
 

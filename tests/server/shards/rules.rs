@@ -62,7 +62,6 @@ fn the_keys_of_a_rule_stay_together_through_a_move_and_a_restore() {
     let (nodes, directory) = (start_shards("ggg", &[]), Directory::new());
     let mut client = nodes[0].standalone();
     check(&mut client, "MSET a 1 b 2 c 3");
-    keep_together(&nodes[0], &["--db", "0"]).expect(2, "3 shards have some of all keys of database 0");
     keep_together(&nodes[0], &["--db", "1"]).expect(0, "all keys of database 1");
     let use_together = |node: &Node| {
         let script = "EVAL \"return redis.call('mget', 'a', 'b')\" 0 => [\"1\" \"2\"]";
@@ -89,4 +88,24 @@ fn the_keys_of_a_rule_stay_together_through_a_move_and_a_restore() {
     check(&mut others[1].standalone(), "MGET a b c => [\"1\" \"2\" \"3\"]\nSELECT 1\nLLEN large => :30000");
     check(&mut others[2].server.client(), "CLUSTER ADDRULE 2 x 0");
     cairn(&["cluster", "check", &others[0].address()]).expect(2, "--db 2 --prefix 'x'");
+}
+
+#[test]
+fn a_rule_gathers_the_keys_of_several_shards_while_clients_write() {
+    let nodes = start_shards("gggg", &[]);
+    let mut client = nodes[3].standalone();
+    send_all(&mut client, (0..2000).flat_map(|at| [format!("RPUSH job:{at} {at}"), format!("SET other:{at} {at}")]));
+    check(&mut client, "EXPIRE job:7 5000 => :1");
+    let writer =
+        std::thread::spawn(move || (2..1000).for_each(|at| check(&mut client, &format!("RPUSH job:{at} x => :2"))));
+    keep_together(&nodes[0], &["--db", "0", "--prefix", "job:"]).expect(0, "job:");
+    writer.join().unwrap();
+    let slot = nodes[0].run("CLUSTER RULES").items()[0].items()[2].integer();
+    assert_eq!(nodes[slot as usize * 3 / 16_384].run(&format!("CLUSTER COUNTKEYSINSLOT {slot}")), Reply::Integer(2000));
+    check(
+        &mut nodes[1].standalone(),
+        "DBSIZE => :4000\nTTL job:7 => :4000..5000\nLRANGE job:999 0 -1 => [\"999\" \"x\"]",
+    );
+    keep_together(&nodes[0], &["--db", "0"]).expect(2, "overlaps");
+    check(&mut nodes[1].standalone(), "DBSIZE => :4000");
 }

@@ -72,7 +72,7 @@ fn a_blocked_client_follows_its_key_and_takes_no_job_after_it_has_left() {
     assert_eq!(wait_for_end(&nodes[2]), "success");
     check(&mut writer, "RPUSH a one two");
     assert_eq!(worker.reply().items(), [Reply::bulk("a"), Reply::bulk("one")]);
-    check(&mut worker, "LLEN a => :1\nBLPOP b 0.01 => nil\nBLPOP a b 0 => contains \"CROSSSLOT\"");
+    check(&mut worker, "LLEN a => :1\nBLPOP b 0.01 => nil");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn after_readonly_a_replica_serves_the_reads_of_its_shard() {
     let mut client = nodes[3].standalone();
     check(&mut client, "SET b 1\nWAIT 1 0 => :1\nSET a 2\nREADONLY\nGET b");
     nodes[0].server.signal("STOP");
-    check(&mut client, "MGET a b => [\"2\" \"1\"]");
+    check(&mut client, "GET a => \"2\"\nMGET b {b}none => [\"1\" nil]");
     client.send_line("INCR b");
     client.expect_no_reply(Duration::from_millis(100));
     nodes[0].server.signal("CONT");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::base::clock;
 use crate::resp::Reply;
 use crate::tool::cluster::client::{Client, split_address};
-use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::cluster::view;
 use crate::tool::cluster::{Credentials, NodeArguments};
 use crate::tool::error::ToolError;
 use crate::tool::plural::counted;
@@ -30,14 +30,6 @@ fn number(info: &str, name: &str) -> u64 {
     Client::field(info, name).parse().unwrap_or(0)
 }
 
-fn standalone_address(node: &NodeView, client: &mut Client, has_tls: bool) -> Result<String, ToolError> {
-    let name = if has_tls { "standalone-tls-port" } else { "standalone-port" };
-    match client.run(&["CONFIG", "GET", name])?.entry_text(name).as_str() {
-        "" | "0" => Err(format!("{} has no {name}. Start each node of the group with one", node.address).into()),
-        port => Ok(format!("{}:{port}", split_address(node.client_address()).0)),
-    }
-}
-
 impl Group {
     pub fn connect(arguments: &NodeArguments) -> Result<Group, ToolError> {
         let (view, credentials) = (view::read(&mut Client::to_node(arguments)?)?, arguments.credentials.clone());
@@ -48,7 +40,7 @@ impl Group {
         let (mut nodes, mut addresses) = (Vec::new(), Vec::new());
         for node in std::iter::once(primary).chain(replicas) {
             let mut client = Client::connect(&node.address, &credentials)?;
-            addresses.push(standalone_address(node, &mut client, credentials.tls)?);
+            addresses.push(view::standalone_address(node, &mut client, credentials.tls)?);
             nodes.push(client);
         }
         Ok(Group { address: addresses[0].clone(), addresses, nodes, credentials })
