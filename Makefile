@@ -34,7 +34,7 @@ FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
-LONG_suites := tls-suite replication-suite cluster-suite group-suite
+LONG_suites := tls-suite replication-suite cluster-suite group-suite shard-suite
 LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients group-clients web-tests
 LONG_cluster := cluster-acks groups shard-transfers cluster-moves cluster-clients
 LONG_kubernetes := kubernetes-tests
@@ -53,7 +53,7 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients groups shard-transfers cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite group-clients
+    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite shard-suite group-clients
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -127,6 +127,10 @@ group-suite: test-build ## Run the test suite of Redis through the standalone-po
 	$(STAGE) 'The test suite of Redis through a replica of a group'
 	redis-tests/run --server $(TEST_SERVER) --group
 
+shard-suite: test-build ## Run the test suite of Redis through the standalone-port of three shards
+	$(STAGE) 'The test suite of Redis through three shards'
+	redis-tests/run --server $(TEST_SERVER) --shards
+
 tls-suite: test-build ## Run the test suite of Redis with TLS on all connections
 	@tests/setup.sh tls
 	$(STAGE) 'The test suite of Redis with TLS'
@@ -145,7 +149,7 @@ tls-clients: test-build ## Run real clients over TLS, and move from Redis 8.8 an
 	$(STAGE) 'Real clients with TLS'
 	tests/clients/tls $(TEST_SERVER)
 
-group-clients: test-build ## Stop the nodes of a group under Sentinel clients and job frameworks, which takes about 4 minutes
+group-clients: test-build ## Stop the nodes of a group under Sentinel clients and job frameworks, which takes about 5 minutes
 	@tests/setup.sh jobs
 	$(STAGE) 'Real clients of a group with failures'
 	tests/clients/groups $(TEST_SERVER)

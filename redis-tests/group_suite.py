@@ -1,12 +1,16 @@
-"""Runs the units of Redis's suite through the `standalone-port` of a replica.
+"""Runs the units of Redis's suite through the `standalone-port` of a group, or of three shards.
 
-Each server of the suite becomes a new group: a primary, a replica and a witness. The process that the suite starts is
-the primary, so the tests see its process id, its log and its files. The port that the suite has chosen is the
-`standalone-port` of the replica. The suite runs this file as a program:
+Each server of the suite becomes a new cluster. The process that the suite starts is its first primary, so the tests see
+its process id, its log and its files. The port that the suite has chosen is a `standalone-port`. There are two layouts:
 
-    group_suite.py primary CONFIG [ARGUMENT...]    becomes the primary
-    group_suite.py others CONFIG PID               runs the replica and the witness until the process PID ends
-    group_suite.py join CONFIG                     joins the nodes, and waits until the replica forwards requests
+    group     a primary, a replica and a witness. The port is that of the replica
+    shards    three primaries. The port is that of the first one
+
+The suite runs this file as a program:
+
+    group_suite.py LAYOUT primary CONFIG [ARGUMENT...]       becomes the first primary
+    group_suite.py LAYOUT others CONFIG PID [ARGUMENT...]    runs the other nodes until the process PID ends
+    group_suite.py LAYOUT join CONFIG                        joins the nodes, and waits until the port serves requests
 
 The other nodes are no children of the primary, because some tests kill its children.
 """
@@ -17,18 +21,18 @@ import select
 import shlex
 import subprocess
 import sys
+from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
 from cairn_harness import LOOPBACK, Client, is_listening, wait_until
 
 SERVER = Path("src/redis-server")
-NODES = ("primary", "replica", "witness")
-# The other ports of a group are this far apart. With the default ports and five lanes, all are below 32768.
+# The other ports of a cluster are this far apart. With the default ports and five lanes, all are below 32768.
 PORT_STEP = 1400
 # These directives name files of the primary.
 OWN_FILES = ("aclfile", "dir", "logfile", "pidfile", "unixsocket")
-PROGRAM = f"{{{sys.executable}}} {{{Path(__file__).resolve()}}}"
+PROGRAM = f"{{{sys.executable}}} {{{Path(__file__).resolve()}}} $::cluster_layout"
 # For each unit, the lines that start a server which a test makes the replica of another server. Such a server stays
 # a single server, and follows the standalone-port of a group.
 OUTSIDE_REPLICAS = {
@@ -71,7 +75,7 @@ proc spawn_server {{config out errors words}} {{
     }}
     if {{![file exists $config.group]}} {{file mkdir $config.group; file copy $config $config.group/first.conf}}
     set primary [exec {PROGRAM} primary $config {{*}}$words >> $out 2>> $errors &]
-    exec {PROGRAM} others $config $primary &
+    exec {PROGRAM} others $config $primary {{*}}$words &
     send_data_packet $::test_server_fd server-spawned $primary
     exec {PROGRAM} join $config
     return $primary
@@ -79,10 +83,32 @@ proc spawn_server {{config out errors words}} {{
 """
 
 
-def prepare(lane):
-    """Makes the suite in a lane start groups. The units must still have their original lines."""
+@dataclass(frozen=True)
+class Node:
+    """`steps` has the distances from the port of the suite to the port, the bus port and the standalone port."""
+
+    name: str
+    steps: tuple[int, ...]
+    options: tuple[str, ...] = ()
+
+
+# The nodes of each shard. The suite starts the first node.
+LAYOUTS = {
+    "group": [[
+        Node("primary", (1, 2, 3)),
+        # After a failover, the replica would no longer forward.
+        Node("replica", (4, 5, 0), ("--cluster-replica-no-failover", "yes")),
+        Node("witness", (6, 7), ("--cluster-witness", "yes")),
+    ]],
+    "shards": [[Node("primary", (1, 2, 0))], [Node("second", (3, 4, 5))], [Node("third", (6, 7, -1))]],
+}
+SKIP_FILES = {"group": "group-skip.txt", "shards": "shard-skip.txt"}
+
+
+def prepare(lane, layout):
+    """Makes the suite in a lane start clusters. The units must still have their original lines."""
     with (lane / "tests" / "support" / "server.tcl").open("a") as starter:
-        starter.write(HOOKS)
+        starter.write(f"\nset ::cluster_layout {layout}{HOOKS}")
     helper = lane / "tests" / "test_helper.tcl"
     helper.write_text(helper.read_text().replace(NEXT_PROCEDURE, STREAM_HOOK + NEXT_PROCEDURE))
     for unit, numbers in OUTSIDE_REPLICAS.items():
@@ -95,11 +121,12 @@ def prepare(lane):
         path.write_text("\n".join(lines))
 
 
-class Group:
-    """The directories and ports of the group that replaces the server with the file `config`."""
+class Cluster:
+    """The directories and ports of the cluster that replaces the server with the file `config`."""
 
-    def __init__(self, config):
-        self.config = config
+    def __init__(self, layout, config):
+        self.config, self.shards = config, LAYOUTS[layout]
+        self.nodes = [node for shard in self.shards for node in shard]
         self.directory = Path(f"{config}.group").resolve()
         # CONFIG REWRITE changes the file, so a restart reads this copy.
         self.first_config = self.directory / "first.conf"
@@ -110,54 +137,55 @@ class Group:
 
     def ports(self, node):
         """Returns the port, the bus port and the standalone port of a node."""
-        steps = {"primary": (1, 2, 3), "replica": (4, 5, 0), "witness": (6, 7)}[node]
-        return [int(self.directive("port")) + step * PORT_STEP for step in steps]
+        return [int(self.directive("port")) + step * PORT_STEP for step in node.steps]
 
     def options(self, node):
         names = ("--port", "--cluster-port", "--standalone-port")
         ports = [str(word) for pair in zip(names, self.ports(node), strict=False) for word in pair]
-        return [*ports, "--cluster-enabled", "yes", "--cluster-config-file", str(self.directory / f"{node}.nodes")]
+        nodes_file = str(self.directory / f"{node.name}.nodes")
+        return [*ports, "--cluster-enabled", "yes", "--cluster-config-file", nodes_file, *node.options]
 
     def become_primary(self, *arguments):
-        os.execv(SERVER, [SERVER, self.config, *arguments, *self.options("primary")])
+        os.execv(SERVER, [SERVER, self.config, *arguments, *self.options(self.nodes[0])])
 
-    def start(self, node, *options):
-        directory = self.directory / node
+    def start(self, node, arguments):
+        directory = self.directory / node.name
         directory.mkdir(exist_ok=True)
         config = directory / "node.conf"
         lines = self.first_config.read_text().splitlines(keepends=True)
         config.write_text("".join(line for line in lines if not line.startswith(OWN_FILES)))
         with (directory / "log").open("a") as log:
-            command = [SERVER, config, "--dir", directory, *self.options(node), *options]
+            # Each primary brings its own directives to the cluster. The other nodes adopt them.
+            own = arguments if any(node is shard[0] for shard in self.shards) else ()
+            command = [SERVER, config, *own, "--dir", directory, *self.options(node)]
             return subprocess.Popen(command, stdout=log, stderr=log)
 
-    def run_others(self, primary_id):
+    def run_others(self, primary_id, *arguments):
         primary = os.pidfd_open(int(primary_id))
         with self.first_config.open() as lock:
             # At a restart, the previous nodes must end first.
             fcntl.flock(lock, fcntl.LOCK_EX)
-            # After a failover, the replica would no longer forward.
-            replica = self.start("replica", "--cluster-replica-no-failover", "yes")
-            witness = self.start("witness", "--cluster-witness", "yes")
+            others = [self.start(node, arguments) for node in self.nodes[1:]]
             select.select([primary], [], [])
-            for process in (replica, witness):
+            for process in others:
                 process.kill()
                 process.wait()
 
     def join(self):
-        ports = [self.ports(node)[0] for node in NODES]
+        ports = [self.ports(node)[0] for node in self.nodes]
         wait_until("the start of the nodes", lambda: all(map(is_listening, ports)))
         joined = self.directory / "joined"
         if not joined.exists():
             password = self.directive("requirepass")
             login = ["--password", password] if password else []
-            shard = ",".join(f"{LOOPBACK}:{port}" for port in ports)
-            subprocess.run([SERVER.resolve().with_name("cairn"), "cluster", "create", *login, shard], check=True)
+            shards = [",".join(f"{LOOPBACK}:{self.ports(node)[0]}" for node in shard) for shard in self.shards]
+            subprocess.run([SERVER.resolve().with_name("cairn"), "cluster", "create", *login, *shards], check=True)
             joined.touch()
         # Any reply will do, because the server may need a password.
-        Client(self.ports("replica")[2]).raw("PING")
+        Client(int(self.directive("port"))).raw("PING")
 
 
 if __name__ == "__main__":
-    action, config_file, *rest = sys.argv[1:]
-    {"primary": Group.become_primary, "others": Group.run_others, "join": Group.join}[action](Group(config_file), *rest)
+    layout_name, action, config_file, *rest = sys.argv[1:]
+    actions = {"primary": Cluster.become_primary, "others": Cluster.run_others, "join": Cluster.join}
+    actions[action](Cluster(layout_name, config_file), *rest)
