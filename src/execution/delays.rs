@@ -13,7 +13,7 @@ use super::reply_memory;
 use super::request::Request;
 use super::required_slots::RequiredSlots;
 use super::scripts;
-use super::spec::{MAY_REPLICATE, PUBLISHES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{MAY_REPLICATE, PUBLISHES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, USES_HOLD, WRITE};
 use crate::base::clock;
 use crate::engine::clients::pause::PauseKind;
 use crate::engine::clients::session::SpaceWait;
@@ -124,15 +124,21 @@ impl BatchRunner<'_> {
     /// Like [`BatchRunner::access`], but returns `None` if there is no pause.
     #[inline]
     pub(super) fn access_during_pause(self, session: &Session, request: Request<'_>) -> Option<Access> {
-        self.engine.pause.current()?;
+        self.engine.pause.current().filter(|_| !self.passes_pause(request.command))?;
         Some(if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads })
+    }
+
+    /// CLIENT PAUSE lets prepared transactions across shards end. Otherwise their slots would stay held, also for reads.
+    #[cold]
+    fn passes_pause(self, command: &Command) -> bool {
+        command.has(USES_HOLD) && command.has(MAY_REPLICATE) && !self.engine.pause.is_by_server()
     }
 
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.
     #[cold]
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {
         match kind {
-            _ if !request.has_valid_arity() || session.is_from_file() => false,
+            _ if !request.has_valid_arity() || session.is_from_file() || self.passes_pause(request.command) => false,
             // The acknowledgements of a replica must arrive, or its link times out.
             PauseKind::All if session.is_connected_replica() => self.is_paused(PauseKind::Write, session, request),
             PauseKind::All => true,

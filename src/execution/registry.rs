@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use super::keys::{KeyPositions, KeyRange, key_range_and_positions};
 use super::name_index::NameIndex;
 use super::spec::{self, Categories, CommandGroup, CommandSpec, FLAG_NAMES, Flags, Spread, category};
+use crate::store::Placement;
 
 /// Index of a command in [`all`]. The subcommands directly follow their parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,6 +67,10 @@ impl Command {
     #[inline]
     pub fn names_databases(&self) -> bool {
         matches!(self.spec.databases, spec::Databases::AlsoNamed(_))
+    }
+
+    pub fn reaches_other_slots(&self, args: &[&[u8]], placement: Placement<'_>) -> bool {
+        self.spec.reaches_other_slots.is_some_and(|reaches| reaches(args, placement))
     }
 
     pub fn selects_database(&self) -> bool {

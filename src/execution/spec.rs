@@ -9,7 +9,9 @@ pub use super::spread::{Across, Merge, Spread};
 use crate::config::modules::{self, Module};
 use crate::engine::Worker;
 use crate::resp::ReplyError;
+use crate::store::Placement;
 
+pub type ReachesOtherSlots = fn(args: &[&[u8]], placement: Placement<'_>) -> bool;
 /// Bits of `CommandSpec::flags`.
 pub type Flags = u64;
 /// Bits of `CommandSpec::categories`.
@@ -359,6 +361,8 @@ pub struct CommandSpec {
     /// `None` if the keys and the flags imply it.
     pub spread: Option<Spread>,
     pub across: Across,
+    /// Returns true if the patterns of a call can find keys outside of the slot of its first key.
+    pub reaches_other_slots: Option<ReachesOtherSlots>,
     pub tips: &'static [&'static str],
     /// Pairs of a version and what changed in it, oldest first.
     pub history: &'static [(&'static str, &'static str)],
@@ -399,6 +403,7 @@ impl CommandSpec {
             channels: None,
             spread: None,
             across: Across::Values,
+            reaches_other_slots: None,
             tips: &[],
             history: &[],
             deprecated: None,
@@ -458,6 +463,10 @@ impl CommandSpec {
 
     pub const fn across(self, across: Across) -> Self {
         CommandSpec { across, ..self }
+    }
+
+    pub const fn reaches_other_slots_if(self, reaches: ReachesOtherSlots) -> Self {
+        CommandSpec { reaches_other_slots: Some(reaches), ..self }
     }
 
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {

@@ -150,6 +150,7 @@ impl Needs {
             self.slots.extend(slot);
         } else if command.has_keys() {
             keys::add_slots(keyspace.placement(db), command, args, &mut self.slots);
+            self.has_all_slots |= command.reaches_other_slots(args, keyspace.placement(db));
         }
     }
 

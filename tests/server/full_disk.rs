@@ -292,6 +292,27 @@ fn a_primary_with_a_full_disk_hands_over() {
     check(&mut client, "INCR first => :2");
 }
 
+/// The key `a` is on the third shard, and the tags 3 and 7 are on the first one.
+#[test]
+fn a_transaction_across_shards_needs_space_on_all_of_them() {
+    let Some(disk) = small_disk("a_transaction_across_shards_needs_space_on_all_of_them", IMAGE_BYTES) else { return };
+    let nodes = [
+        Node::start('g', &["--dir", disk.path("").to_str().expect("UTF-8")]),
+        Node::start('g', &[]),
+        Node::start('g', &[]),
+    ];
+    let [first, second, third] = nodes.each_ref().map(Node::address);
+    assert!(crate::cluster_tool::run(&["create", &first, &second, &third]).status.success());
+    let mut client = nodes[1].standalone();
+    let value: String =
+        (0..500_000u64).map(|number| format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect();
+    assert_eq!(client.command(&["SET", "{3}large", &value]), Reply::ok());
+    disk.fill_up_to(16 << 20);
+    let copies: String = (0..9).map(|number| format!("COPY {{3}}large {{7}}copy{number}\n")).collect();
+    check(&mut client, &format!("MULTI\n{copies}INCR a\nEXEC => contains \"MISCONF\""));
+    check(&mut client, "EXISTS a {7}copy0 => :0\nDEL {3}large a => :1");
+}
+
 #[test]
 fn keys_are_evicted_on_a_full_disk() {
     let Some(disk) = small_disk("keys_are_evicted_on_a_full_disk", IMAGE_BYTES) else { return };

@@ -184,10 +184,11 @@ impl<W> HoldTable<W> {
                 self.queues.remove(slot);
             }
         }
-        let is_free = |(number, ticket): &(TicketNumber, &Ticket<W>)| {
-            ticket.state == TicketState::Waiting && !self.must_wait(&ticket.claim, *number)
-        };
-        let free: SmallVec<[TicketNumber; 4]> = self.sharing(&claim.slots).filter(is_free).map(|it| it.0).collect();
+        let waiting = self.sharing(&claim.slots).filter(|(_, ticket)| ticket.state == TicketState::Waiting);
+        let mut free: SmallVec<[TicketNumber; 8]> = waiting.map(|(number, _)| number).collect();
+        free.sort_unstable();
+        free.dedup();
+        free.retain(|number| !self.must_wait(&self.tickets[number].claim, *number));
         for number in free {
             let ticket = self.tickets.get_mut(&number).expect("it was just found");
             ticket.state = TicketState::Granted;

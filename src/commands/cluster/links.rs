@@ -48,7 +48,7 @@ pub fn part(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.session.is_asking = true;
             cx.reply.ok();
         }
-        [b"HOLD", id, switches, lease, slots] => return participant::hold(cx, [id, switches, lease, slots]),
+        [b"HOLD", _, _, _, _] => return participant::hold(cx, &args[1..]),
         [b"RELEASE"] => {
             cx.session.hold = None;
             cx.reply.ok();

@@ -74,6 +74,9 @@ impl<'a> SortPattern<'a> {
             SortPattern::Key { before, after, field } => (before, after, field),
         };
         let (now_ms, key) = (cx.keyspace.now_ms(), [before, item, after].concat());
+        if cx.lacks_copy_of(&key) {
+            return Ok(None);
+        }
         let Some(entry) = cx.keyspace.read(&key) else {
             return cx.engine().slots.require_intact(cx.keyspace.placement().slot(&key)).map(|()| None);
         };
@@ -163,9 +166,7 @@ fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str, pattern: &SortPatter
     if !cx.session.is_from_primary_or_file() && !pattern.stays_with(args[1], cx.keyspace.placement()) {
         if cx.is_cluster_mode() {
             return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
-        } else if cx.sees_one_of_several_shards() {
-            return denied("when its keys may be on other shards. Use a hash tag, or 'cairn cluster keep-together'");
-        } else if cx.session.is_standalone() {
+        } else if cx.session.is_standalone() && !cx.sees_one_of_several_shards() {
             cx.engine().note_undeclared_keys(cx.keyspace.db);
         }
     }
@@ -199,6 +200,14 @@ pub fn reads_other_keys(args: &[&[u8]]) -> bool {
     let mut found = false;
     for_each_option(args, |word, value, _| {
         found |= word != b"store" && matches!(SortPattern::of(value), SortPattern::Key { .. })
+    });
+    found
+}
+
+pub fn reaches_other_slots(args: &[&[u8]], placement: Placement<'_>) -> bool {
+    let mut found = false;
+    for_each_option(args, |word, value, _| {
+        found |= word != b"store" && !SortPattern::of(value).stays_with(args[1], placement)
     });
     found
 }

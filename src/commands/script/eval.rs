@@ -60,7 +60,11 @@ fn find_or_register(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<Runnable, ReplyEr
         }
         (None, ScriptRef::Body) => compile_script(cx, args[1]).map(register),
         (None, ScriptRef::Sha) => Err(NO_SCRIPT),
-        (None, ScriptRef::Function) => Err(ReplyError::new("ERR Function not found")),
+        (None, ScriptRef::Function) => {
+            let borrowed = || cx.engine().cluster.transactions.borrowed_libraries.lock().function(args[1]);
+            let function = cx.session.evaluating.as_ref().and_then(|_| borrowed());
+            function.map(Runnable::Function).ok_or(ReplyError::new("ERR Function not found"))
+        }
     }
 }
 

@@ -272,6 +272,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .databases(Databases::All)
                 .doc("9.0.0", "Used between nodes that move slots.", "O(1)"),
             message_row("txend", MAY_REPLICATE),
+            row("txhold", 6, MESSAGE | MAY_REPLICATE, participant::hold).doc("8.8.0", ACROSS_SHARDS, "O(N), N: slots"),
             message_row("txread", 0),
             row("txrecord", -4, ADMIN | NOSCRIPT | LOADING | MAY_REPLICATE | STORES_RECORDS, records::follow_primary)
                 .doc("8.8.0", ACROSS_SHARDS, "O(N), N: bytes of the records"),

@@ -259,6 +259,7 @@ pub static ROWS: &[CommandSpec] = &[
         ])
         .find_keys_with(sort::find_sort_keys)
         .needs_all_slots_if(sort::reads_other_keys)
+        .reaches_other_slots_if(sort::reaches_other_slots)
         .args(&[
             key("key", 0),
             SORT_BY,
@@ -280,6 +281,7 @@ pub static ROWS: &[CommandSpec] = &[
         ])
         .find_keys_with(sort::find_sort_ro_keys)
         .needs_all_slots_if(sort::reads_other_keys)
+        .reaches_other_slots_if(sort::reaches_other_slots)
         .args(&[key("key", 0), SORT_BY, SORT_LIMIT, SORT_GET, SORT_ORDER, word("sorting", "ALPHA").optional()]),
     row("touch", -2, READONLY | FAST, KEYSPACE, generic::touch)
         .spread(Spread::Split(Merge::Sum))

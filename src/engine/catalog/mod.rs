@@ -75,6 +75,11 @@ impl Catalog {
         self.libraries.get(name).map(|library| &**library)
     }
 
+    pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
+        let name = std::str::from_utf8(name).ok()?;
+        self.functions.get(name).or_else(|| self.functions.get(&*lowercase(name))).cloned()
+    }
+
     pub fn function_count(&self) -> usize {
         self.functions.len()
     }
@@ -129,9 +134,7 @@ impl CatalogStore {
     }
 
     pub fn function(&self, name: &[u8]) -> Option<Arc<Function>> {
-        let name = std::str::from_utf8(name).ok()?;
-        let functions = &self.current.read().functions;
-        functions.get(name).or_else(|| functions.get(&*lowercase(name))).cloned()
+        self.current.read().function(name)
     }
 
     fn replace(&self, catalog: Arc<Catalog>) {

@@ -105,7 +105,13 @@ pub struct Evaluating {
     pub has_failed: bool,
     /// The first key that was missing, if that was the cause.
     pub undeclared: Option<(DbIndex, Vec<u8>)>,
-    pub messages: Vec<Vec<Vec<u8>>>,
+    /// The number of the running call, and the commands with which each call has published.
+    pub call_number: usize,
+    pub messages: Vec<(usize, Vec<Vec<u8>>)>,
+    /// Set at the first write of the running script. As on one server, only this write can lack memory.
+    pub first_write_needs_memory: Option<bool>,
+    /// The missing keys that patterns have named.
+    pub wanted: BTreeSet<(DbIndex, Vec<u8>)>,
 }
 
 /// A step of `replication::ack_socket` on a primary.
@@ -321,7 +327,7 @@ impl Session {
 
     /// Returns true if the memory, the role and the disk of this node do not concern the commands of the session.
     pub fn ignores_node_state(&self) -> bool {
-        self.must_obey() || self.evaluating.is_some()
+        self.must_obey() || self.evaluating.is_some() || self.runs_part
     }
 
     /// Returns true for a client of `standalone-port` that expects all keys on this node.

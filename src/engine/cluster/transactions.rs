@@ -9,6 +9,7 @@ use crate::cluster::NodeId;
 use crate::cluster::transactions::TransactionId;
 use crate::cluster::transactions::record::Stage;
 use crate::engine::Engine;
+use crate::engine::catalog::Catalog;
 use crate::store::{DbIndex, Keyspace};
 
 /// Number of prefixes that are counted. A new one replaces the rarest.
@@ -21,6 +22,8 @@ pub struct Transactions {
     pub finished: Mutex<BTreeMap<NodeId, Vec<TransactionId>>>,
     /// Empty keyspaces for the commands that need the values of several shards.
     pub spare_keyspaces: Mutex<Vec<Keyspace>>,
+    /// Copies of the libraries that such commands have needed on a node without them, such as a witness.
+    pub borrowed_libraries: Mutex<Catalog>,
     prefixes: Mutex<Vec<PrefixCount>>,
 }
 

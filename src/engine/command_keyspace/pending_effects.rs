@@ -118,7 +118,7 @@ impl<'a> PendingEffects<'a> {
         self.propagator.inspect(|propagator| propagator.set_position_in_doubt());
     }
 
-    /// Gives the pending effects the Unix time that the parts on the other shards get.
+    /// Makes the next effects those of a committed transaction. They get the same Unix time as its other parts.
     pub fn set_commit_time(&mut self, time_ms: u64) {
         self.collected.get_or_insert_default().commit_time_ms = Some(time_ms);
     }
@@ -166,10 +166,20 @@ impl<'a> PendingEffects<'a> {
         }
         let (needed, is_write) = (self.reserved_bytes.max(self.log_bytes() + bytes), purpose == Purpose::Write);
         let is_rest = is_write && self.has_begun_write && !self.is_empty();
-        sink.reserve(lane, needed, if is_rest { Purpose::Rest } else { purpose })?;
+        sink.reserve(lane, needed, if is_rest { Purpose::Rest } else { purpose })
+            .or_else(|refusal| self.reserve_for_committed(needed, refusal))?;
         self.reserved_bytes = needed;
         self.has_begun_write |= is_write;
         Ok(())
+    }
+
+    /// The other shards have run their parts of a committed transaction. So it may take the last free space.
+    #[cold]
+    fn reserve_for_committed(&self, bytes: usize, refusal: JournalError) -> Result<(), JournalError> {
+        match (self.propagator, self.collected.as_ref().and_then(|collected| collected.commit_time_ms)) {
+            (Some(Propagator { sink: Some(sink), lane, .. }), Some(_)) => sink.reserve(lane, bytes, Purpose::Reclaim),
+            _ => Err(refusal),
+        }
     }
 
     /// Returns true if the reserved space is enough for the pending effects and for `bytes` more.

@@ -45,7 +45,7 @@ pub(super) fn check_part(cx: &mut Cx<'_>, held: &HeldSlots, part: &Part<'_>) -> 
         let command = command_of(cx.lookup, step)?;
         if let (Some(command), Some(user)) =
             (command, cx.session.user().filter(|_| cx.session.is_restricted()).cloned())
-            && step.kind != StepKind::Derived
+            && matches!(step.kind, StepKind::Run | StepKind::Count)
         {
             cx.session.db = step.db;
             let context = if part.checks_watch { DenialContext::Multi } else { DenialContext::TopLevel };
@@ -63,7 +63,7 @@ pub(super) fn check_part(cx: &mut Cx<'_>, held: &HeldSlots, part: &Part<'_>) -> 
             };
         }
         let keys = match (step.kind, command) {
-            (StepKind::Count | StepKind::Event, _) => continue,
+            (StepKind::Count | StepKind::Event | StepKind::Publish | StepKind::Library, _) => continue,
             (_, Some(command)) => keys::of_call(command, step.db, &step.words),
             (_, None) => SmallVec::from_iter([(step.db, step.words[0], 0)]),
         };
@@ -90,6 +90,24 @@ pub(super) fn check_part(cx: &mut Cx<'_>, held: &HeldSlots, part: &Part<'_>) -> 
     } else {
         check_memory(cx, part)
     }
+}
+
+/// Estimates the size of the values that commands such as COPY or SUNIONSTORE write to the log.
+pub(super) fn copied_bytes(cx: &mut Cx<'_>, part: &Part<'_>) -> usize {
+    let (selected, mut bytes) = (cx.keyspace.db, 0);
+    for step in &part.steps {
+        let Ok(Some(command)) = command_of(cx.lookup, step) else { continue };
+        let keys = keys::of_call(command, step.db, &step.words);
+        if step.kind.has_reply() && keys.len() > 1 && keys.iter().any(|(.., flags)| flags & keys::OW != 0) {
+            cx.keyspace.db = step.db;
+            for (_, key, _) in keys.iter().filter(|(.., flags)| flags & keys::ACCESS != 0) {
+                bytes +=
+                    cx.keyspace.found_entry(key).and_then(|entry| entry.load().ok()).map_or(0, |it| it.memory_bytes());
+            }
+        }
+    }
+    cx.keyspace.db = selected;
+    bytes
 }
 
 fn check_memory(cx: &Cx<'_>, part: &Part<'_>) -> Result<(), Declined> {

@@ -12,12 +12,12 @@ use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::messages::notify::KeyEvent;
 use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::propagation::effect::Effect;
-use crate::engine::script::Isolation;
+use crate::engine::script::{Isolation, Library};
 use crate::engine::{CommandKeyspace, Session};
 use crate::execution::call::run_handler;
 use crate::execution::context::BlockMode;
 use crate::execution::registry::Command;
-use crate::execution::spec::{PUBLISHES, READONLY, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use crate::execution::spec::{DENYOOM, PUBLISHES, READONLY, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::execution::transactions::run_queued;
 use crate::execution::{Cx, Executor, keys, scripts};
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
@@ -51,8 +51,10 @@ pub struct Evaluation {
     pub replies: Vec<u8>,
     pub changes: Vec<Change>,
     pub events: Vec<KeyEvent>,
-    /// The commands with which scripts have published.
-    pub messages: Vec<Vec<Vec<u8>>>,
+    /// The commands with which scripts have published, each with the number of its call.
+    pub messages: Vec<(usize, Vec<Vec<u8>>)>,
+    /// True if one server would refuse a script while its memory is full.
+    pub needs_memory: bool,
 }
 
 pub enum NotEvaluated {
@@ -60,6 +62,8 @@ pub enum NotEvaluated {
     Busy,
     /// A script has used this key, which was not fetched.
     Undeclared(DbIndex, Vec<u8>),
+    /// Patterns have named these keys, which were not fetched.
+    Wanted(BTreeSet<(DbIndex, Vec<u8>)>),
     Failed(ReplyError),
 }
 
@@ -70,6 +74,23 @@ impl From<ReplyError> for NotEvaluated {
 }
 
 impl Executor {
+    /// Keeps the library of a function for evaluations, on a node that lacks it. `None` means that there is no such function.
+    pub fn borrow_library(&self, function: &[u8], code: Option<&[u8]>) -> Result<(), ReplyError> {
+        let engine = &self.worker.engine;
+        let mut borrowed = engine.cluster.transactions.borrowed_libraries.lock();
+        if borrowed.function(function).is_some_and(|known| Some(&known.library.code[..]) != code) {
+            borrowed.clear_libraries();
+        }
+        let interpreter = engine.scripting.interpreter.get().filter(|_| borrowed.function(function).is_none());
+        let Some((code, interpreter)) = code.zip(interpreter) else { return Ok(()) };
+        let library = Library::load(&**interpreter, code, 0).map_err(ReplyError::Bytes)?;
+        borrowed.insert(library.clone()).or_else(|_| {
+            // An outdated library has one of its names.
+            borrowed.clear_libraries();
+            borrowed.insert(library).map_err(|reason| ReplyError::Text(reason.into()))
+        })
+    }
+
     pub fn evaluate(
         &mut self,
         session: &mut Session,
@@ -141,14 +162,27 @@ fn run(
     let sequences: Vec<u64> = fetched.iter().map(|fetched| sequence_of(cx, fetched)).collect();
     cx.keyspace.notifications.enabled_events = cx.worker.enabled_events();
     cx.session.has_writes_in_exec = calls.iter().any(|(_, command, _)| command.has(WRITE | RUNS_SCRIPT));
+    let mut needs_memory = false;
     for (db, command, args) in calls {
         (cx.session.db, cx.keyspace.db, cx.command, cx.keyspace.effect) = (*db, *db, command, Effect::default());
         // The shards count the other commands.
-        if command.has(RUNS_SCRIPT) { run_queued(cx, args) } else { _ = run_handler(cx, args) }
+        if command.has(RUNS_SCRIPT) {
+            run_queued(cx, args)
+        } else {
+            _ = run_handler(cx, args)
+        }
+        let state = cx.session.evaluating.as_mut().expect("the caller has set it");
+        state.call_number += 1;
+        needs_memory |= state.first_write_needs_memory.take().is_some_and(|needs_memory| {
+            needs_memory && !scripts::allows_full_memory(cx.worker, command, args)
+                || scripts::declares_need_for_memory(cx.worker, command, args)
+        });
     }
-    let Evaluating { undeclared, has_failed, messages, .. } =
+    let Evaluating { undeclared, has_failed, messages, wanted, .. } =
         *cx.session.evaluating.take().expect("the caller has set it");
-    if let Some((db, key)) = undeclared {
+    if !wanted.is_empty() {
+        return Err(NotEvaluated::Wanted(wanted));
+    } else if let Some((db, key)) = undeclared {
         return Err(NotEvaluated::Undeclared(db, key));
     } else if has_failed {
         return Err(UNDECLARED_KEY.into());
@@ -172,7 +206,7 @@ fn run(
             changes.push(Change { key_number, value });
         }
     }
-    Ok(Evaluation { replies: Vec::new(), changes, events, messages })
+    Ok(Evaluation { replies: Vec::new(), changes, events, messages, needs_memory })
 }
 
 /// Stands for a large value that the commands cannot read.
@@ -193,6 +227,19 @@ fn load(cx: &mut Cx<'_>, fetched: &Fetched<'_>) -> Result<(), ReplyError> {
     Ok(())
 }
 
+impl Cx<'_> {
+    /// Returns true if the command is evaluated without a key that one of its patterns names. It must treat the key as
+    /// missing, and will run again with it.
+    pub fn lacks_copy_of(&mut self, key: &[u8]) -> bool {
+        let Some(state) = &mut self.session.evaluating else { return false };
+        let named = (self.keyspace.db, key.to_vec());
+        !state.keys.contains(&named) && {
+            state.wanted.insert(named);
+            true
+        }
+    }
+}
+
 /// What becomes of a command of a script during an evaluation.
 pub(in crate::execution) enum ScriptCall {
     Runs,
@@ -206,7 +253,7 @@ pub(in crate::execution) fn check_script_call(cx: &mut Cx<'_>, command: &Command
     let (engine, db) = (cx.engine(), cx.keyspace.db);
     let state = cx.session.evaluating.as_mut().expect("an evaluation is running");
     if command.has(PUBLISHES) {
-        state.messages.push(args.iter().map(|argument| argument.to_vec()).collect());
+        state.messages.push((state.call_number, args.iter().map(|argument| argument.to_vec()).collect()));
         let kind =
             if command.spec.keys.is_empty() { SubscriptionKind::Channel } else { SubscriptionKind::ShardChannel };
         cx.reply.integer(engine.pubsub.receiver_count(kind, args[1]) as i64);
@@ -220,6 +267,9 @@ pub(in crate::execution) fn check_script_call(cx: &mut Cx<'_>, command: &Command
     };
     let missing = keys::of_call(command, db, args).into_iter().find(is_missing);
     if !uses_any_key && missing.is_none() {
+        if command.has(WRITE) {
+            state.first_write_needs_memory.get_or_insert(command.has(DENYOOM));
+        }
         return ScriptCall::Runs;
     } else if !std::mem::replace(&mut state.has_failed, true) {
         state.undeclared = missing.map(|(db, key, _)| (db, key.to_vec()));

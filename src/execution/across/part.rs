@@ -27,9 +27,13 @@ pub enum StepKind {
     Outline,
     /// `prefix slot`: checks a new rule. Replies with each matching key, and with what `Value` gives for it.
     Matching,
+    /// `function`: replies with the code of its library, or with null.
+    Library,
+    /// Runs a command with which an evaluated script has published.
+    Publish,
 }
 
-const KINDS: [(StepKind, &[u8]); 9] = [
+const KINDS: [(StepKind, &[u8]); 11] = [
     (StepKind::Run, b"run"),
     (StepKind::Derived, b"derived"),
     (StepKind::Count, b"count"),
@@ -39,15 +43,17 @@ const KINDS: [(StepKind, &[u8]); 9] = [
     (StepKind::Value, b"value"),
     (StepKind::Outline, b"outline"),
     (StepKind::Matching, b"matching"),
+    (StepKind::Library, b"library"),
+    (StepKind::Publish, b"publish"),
 ];
 
 impl StepKind {
     pub fn has_reply(self) -> bool {
-        !matches!(self, StepKind::Count | StepKind::Put | StepKind::Event)
+        !matches!(self, StepKind::Count | StepKind::Put | StepKind::Event | StepKind::Publish)
     }
 
     pub fn has_command(self) -> bool {
-        matches!(self, StepKind::Run | StepKind::Derived | StepKind::Count)
+        matches!(self, StepKind::Run | StepKind::Derived | StepKind::Count | StepKind::Publish)
     }
 
     pub fn write(self, out: &mut Vec<u8>, db: DbIndex, words: &[&[u8]]) {
@@ -152,7 +158,7 @@ mod tests {
             Part::write_head(&mut bytes, &Session::trusted(Arc::new(ClientHandle::placeholder())), true, false);
             let step = |_| {
                 let words = (0..3).map(|_| &b"*1\r\n$"[..rng.below(6) as usize]).collect();
-                Step { kind: KINDS[rng.below(9) as usize].0, db: rng.below(1 << 16) as DbIndex, words }
+                Step { kind: KINDS[rng.below(11) as usize].0, db: rng.below(1 << 16) as DbIndex, words }
             };
             let steps: Vec<Step<'_>> = (0..seed % 5).map(step).collect();
             steps.iter().for_each(|step| step.kind.write(&mut bytes, step.db, &step.words));

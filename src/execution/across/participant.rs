@@ -13,11 +13,12 @@
 //! | | `TXEND FORGET id ...` | |
 //!
 //! A reply about a record waits until this is safe. If the primary changes meanwhile, the reply is UNKNOWN.
-//! TXREMOVE is TXWRITE for a part that only removes keys. A message that is [`Declined`] has no effect.
+//! TXHOLD is PART HOLD for a hold that writes, so a pause delays it. TXREMOVE is TXWRITE for a part that only removes keys.
+//! A message that is [`Declined`] has no effect.
 
 use std::sync::Arc;
 
-use super::checks::{check_part, require_primary};
+use super::checks::{check_part, copied_bytes, require_primary};
 use super::part::Part;
 use super::records;
 use super::steps::run_steps;
@@ -47,6 +48,8 @@ const KEPT_REPLY_BYTES_MAX: usize = 4 << 10;
 const CLOCK_WAIT_MS_MAX: u64 = 500;
 /// Log space for a record without its body and its lists.
 const RECORD_HEAD_BYTES: usize = 256;
+
+pub(super) const ONLY_FOR_NODES: ReplyError = ReplyError::new("ERR Only the nodes of a cluster use this subcommand");
 
 /// Why a shard does nothing. Apart from an error, the reply is a status or a set.
 #[derive(Debug)]
@@ -121,7 +124,10 @@ fn record_of(engine: &Engine, id: TransactionId) -> Option<Arc<TransactionRecord
 }
 
 /// The switches are `w` for a hold that writes, and `q` for one that may wait in the queue.
-pub fn hold(cx: &mut Cx<'_>, [id, switches, lease, slots]: [&[u8]; 4]) -> CommandResult {
+pub fn hold(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let ([_, _, id, switches, lease, slots], true) = (args, cx.session.is_shard_session()) else {
+        return Err(ONLY_FOR_NODES);
+    };
     let slots = HeldSlots::decode(slots).ok_or(ReplyError::Syntax)?;
     let claim = Claim { transaction: Some(number(id)?), slots, writes: switches.contains(&b'w') };
     cx.session.hold = None;
@@ -159,12 +165,14 @@ pub(in crate::execution) fn required_slots(engine: &Engine, session: &Session, a
 /// The handler of TXREAD, TXWRITE, TXREMOVE and TXEND.
 pub fn answer(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !cx.session.is_shard_session() {
-        return Err(ReplyError::new("ERR Only the nodes of a cluster use this subcommand"));
+        return Err(ONLY_FOR_NODES);
     }
     let start = cx.reply.len();
     let outcome = match args[2..] {
         [b"LOOK" | b"CONFIRM" | b"APPLY", part] => with_hold(cx, part, run_steps_and_propagate),
-        [b"PREPARE", part, patience, shards] => with_hold(cx, part, |cx, _| prepare(cx, part, patience, shards)),
+        [b"PREPARE", bytes, patience, shards] => {
+            with_hold(cx, bytes, |cx, part| prepare(cx, (bytes, part), patience, shards))
+        }
         [b"ASK", id, shard] => ask(cx, number(id)?, shard),
         [b"COMMIT", id, shard, time] => commit(cx, number(id)?, shard, number(time)?),
         [b"ABORT", id] => remove(cx, &[id], Stage::Prepared),
@@ -206,7 +214,7 @@ fn run_steps_and_propagate(cx: &mut Cx<'_>, part: &Part<'_>) -> Result<(), Decli
     Ok(outcome?)
 }
 
-fn prepare(cx: &mut Cx<'_>, part: &[u8], patience: &[u8], shards: &[u8]) -> Result<(), Declined> {
+fn prepare(cx: &mut Cx<'_>, (bytes, part): (&[u8], &Part<'_>), patience: &[u8], shards: &[u8]) -> Result<(), Declined> {
     let (engine, shards) = (cx.engine(), decode_shards(shards).ok_or(ReplyError::Syntax)?);
     // A shard that nobody knows counts as one without a record.
     let topology = require_primary(engine)?;
@@ -217,10 +225,11 @@ fn prepare(cx: &mut Cx<'_>, part: &[u8], patience: &[u8], shards: &[u8]) -> Resu
     let Claim { transaction, slots, .. } = cx.session.hold.as_ref().expect("the hold is in use").claim.clone();
     let (id, stage, time_ms) = (transaction.ok_or(Declined::Expired)?, Stage::Prepared, clock::unix_ms());
     let record =
-        TransactionRecord::new(RecordHead { id, stage, time_ms, patience_ms: number(patience)?, shards, slots }, part);
-    // The effects of the part need about the same space again.
+        TransactionRecord::new(RecordHead { id, stage, time_ms, patience_ms: number(patience)?, shards, slots }, bytes);
+    // The effects of the part need about the same space again, and that of the values which it copies.
+    let copied_bytes = copied_bytes(cx, part);
     let purpose = if cx.command.has(REMOVES) { Purpose::Removal } else { Purpose::Write };
-    records::reserve(cx, 1, 2 * record.stored_form().len(), purpose)?;
+    records::reserve(cx, 1, 2 * record.stored_form().len() + copied_bytes, purpose)?;
     let reply = state_reply(Some(&record), &[]);
     records::store(cx, vec![(id, Some(record))])?;
     reply_when_safe(cx, reply);
@@ -257,6 +266,7 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
         return Ok(());
     }
     let part = Part::decode(record.body()).ok_or(ReplyError::Syntax)?;
+    cx.keyspace.pending_effects.set_commit_time(time_ms);
     records::reserve(cx, 1, record.stored_form().len() + KEPT_REPLY_BYTES_MAX + RECORD_HEAD_BYTES, Purpose::Removal)?;
     let start = cx.reply.len();
     as_user(cx, part.user, |cx| run_steps(cx, &part))?;
@@ -267,7 +277,6 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
     // Without this space, the append takes the last free space. The part has run, so its record must follow.
     let _ = records::reserve(cx, 1, committed.stored_form().len(), Purpose::Rest);
     let reply = state_reply(Some(&committed), &replies);
-    cx.keyspace.pending_effects.set_commit_time(time_ms);
     records::store(cx, vec![(id, Some(committed))])?;
     reply_when_safe(cx, reply);
     Ok(())

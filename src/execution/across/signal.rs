@@ -2,6 +2,7 @@
 //! coordinator runs the command as a transaction.
 
 use super::part::KeyState;
+use super::participant::ONLY_FOR_NODES;
 use super::steps::key_state;
 use crate::base::clock;
 use crate::engine::worker::Signals;
@@ -22,7 +23,7 @@ pub fn wait(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let value_type = types.into_iter().find(|it| KeyState(args[2]).has_type(*it));
     let (Some(value_type), (pairs, []), true) = (value_type, args[3..].as_chunks(), cx.session.is_shard_session())
     else {
-        return Err(ReplyError::new("ERR Only the nodes of a cluster use this subcommand"));
+        return Err(ONLY_FOR_NODES);
     };
     let mut has_data = false;
     for [key, known] in pairs {

@@ -85,6 +85,15 @@ fn run_step(cx: &mut Cx<'_>, step: &Step<'_>, fetched_bytes: &mut usize) -> Comm
             notify::publish(cx.engine(), cx.worker.enabled_events(), step.db, &name, words[0], &words[2..], wakes);
         }
         StepKind::Event => {}
+        StepKind::Publish => {
+            let start = cx.reply.len();
+            run_handler(cx, words);
+            cx.reply.truncate(start);
+        }
+        StepKind::Library => {
+            let function = cx.engine().catalog.function(words[0]);
+            cx.reply.bulk_or_null(function.as_ref().map(|function| &function.library.code[..]));
+        }
         StepKind::State => {
             let state = key_state(cx, words[0])?;
             cx.reply.bulk(&state);
@@ -127,7 +136,8 @@ fn fetch(cx: &mut Cx<'_>, kind: StepKind, key: &[u8], fetched_bytes: &mut usize)
         cx.engine().tracking.track_read(cx.session.handle.id, key);
     }
     let state = key_state(cx, key)?;
-    let found = if kind == StepKind::Value { cx.keyspace.read(key) } else { cx.keyspace.peek(key) };
+    let found =
+        if kind == StepKind::Value && !state.is_empty() { cx.keyspace.read(key) } else { cx.keyspace.peek(key) };
     let Some(entry) = found.map(|entry| entry.load()).transpose()? else {
         cx.reply.null();
         return Ok(());

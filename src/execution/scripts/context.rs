@@ -277,6 +277,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         if self.declared_slots.take_if(is_undeclared).is_some() {
             engine.note_undeclared_keys(db);
         }
+        // The shard has checked the declared keys of a part before it has run.
+        let unserved = unserved.filter(|_| !self.cx.session.runs_part || self.declared_slots.is_none());
         let Some((unserved, topology)) = unserved.zip(engine.cluster.topology()) else { return Ok(()) };
         let is_own = |slot: &SlotId| topology.owner(*slot) == SlotOwner::Myself;
         let has_slots = needs.slots.iter().all(is_own) && (!needs.has_all_slots || topology.owns_all_slots());

@@ -57,6 +57,11 @@ pub fn declares_need_for_memory(worker: &Worker, command: &Command, args: &[&[u8
     flags_of_call(worker, command, args).is_some_and(flags::needs_memory)
 }
 
+/// Returns true if the flags of the script let it write while memory is full.
+pub fn allows_full_memory(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
+    flags_of_call(worker, command, args).is_some_and(|flags| flags & flags::ALLOW_OOM != 0)
+}
+
 /// Returns true if the code of the call has the word "publish".
 pub fn names_publish(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
     match find(worker, command, args) {

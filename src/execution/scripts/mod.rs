@@ -8,6 +8,7 @@ mod run;
 
 pub use busy::busy_refusal;
 pub use find::{
-    ScriptRef, declares_need_for_memory, declares_writes, find, may_write, names_publish, script_ref, with_code,
+    ScriptRef, allows_full_memory, declares_need_for_memory, declares_writes, find, may_write, names_publish,
+    script_ref, with_code,
 };
 pub use run::{compile_script, run_script, script_engine};

@@ -29,6 +29,7 @@ impl Connection {
         {
             return;
         }
+        self.route_new_client(&executor.worker.engine);
         // If another thread is writing to the socket, try again at the next interruption of the script.
         if self.try_unshare_socket() {
             self.write_deferred();

@@ -37,6 +37,14 @@ impl Connection {
         Poll::Ready(Place::Changed)
     }
 
+    /// A client that arrives during a busy script has not been polled yet. Without a router, all its requests would wait.
+    pub(super) fn route_new_client(&mut self, engine: &Engine) {
+        let is_own = self.standalone.is_some() && self.socket.remote().is_none();
+        if is_own && !self.session.is_routed && self.session.blocked_on.is_none() && engine.cluster.is_routed() {
+            let _ = self.begin_routing(engine);
+        }
+    }
+
     fn set_routed(&mut self, is_routed: bool) {
         self.session.is_routed = is_routed;
         self.handle.set_flag(flag::ROUTED, is_routed);
@@ -86,7 +94,9 @@ impl Connection {
             self.send(cx, output, executor);
             return self.close_for_failover("the result of a request is unknown");
         } else if !output.is_empty() {
-            self.send_or_defer(cx, output, executor);
+            if !self.close_if_over_limit(output, &executor.worker) {
+                self.send_or_defer(cx, output, executor);
+            }
             self.update_client_info(shared);
             return Poll::Ready(Place::Changed);
         }
@@ -125,7 +135,10 @@ impl Connection {
                 return self.wait_for_shards(cx, shared, router);
             }
             router.has_input_ended = !ready!(read);
-            self.check_query_buffer(shared);
+            if self.input.len() > KEPT_BYTES_MAX {
+                self.update_client_info(shared);
+                self.check_query_buffer(shared);
+            }
             if self.handle.is_killed() {
                 return Poll::Ready(Place::Changed);
             }

@@ -147,7 +147,7 @@ impl Router {
         true
     }
 
-    /// Runs a command here. Its reply waits until the client listens on all shards.
+    /// Runs a command here. Its reply waits until the shards know which messages the client needs.
     #[cold]
     fn begin_listening(&mut self, client: &mut Client<'_>, call: Call<'_>, pending: &mut Pending) -> bool {
         let mut own = Part::default();
@@ -156,7 +156,8 @@ impl Router {
             return false;
         }
         self.capture_session(client.session);
-        let shards = self.topology.primaries().iter().filter(|_| listens(client.session));
+        let has_session = |node: NodeIndex| self.routes[usize::from(node)].as_ref().is_some_and(|it| it.is_open());
+        let shards = self.topology.primaries().iter().filter(|node| listens(client.session) || has_session(**node));
         let unsent = shards.map(|node| {
             let resend = Resend { shard_id: self.topology.nodes()[usize::from(*node)].shard_id, hint: Hint::None };
             Part { state: PartState::Unsent(Box::new(resend)), ..Part::default() }

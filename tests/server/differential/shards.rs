@@ -35,10 +35,9 @@ fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> bool {
             || command[0].eq_ignore_ascii_case(word.as_bytes())
     };
     let has_error = |text: &str| tested.is_error() && tested.error().contains(text);
-    // Patterns can name keys of any shard. In a transaction, no command may use all keys before one that needs several shards.
-    let is_refused = has_error("CROSSSLOT")
-        && ["SORT", "SORT_RO", "KEYS", "DBSIZE", "FLUSH", "SWAPDB"].into_iter().any(is_about)
-        || ["option of SORT denied", "same rules", "change its connection"].into_iter().any(has_error);
+    // In a transaction, no command may use all keys before one that needs several shards.
+    let is_refused = has_error("CROSSSLOT") && ["KEYS", "DBSIZE", "FLUSH", "SWAPDB"].into_iter().any(is_about)
+        || ["same rules", "change its connection"].into_iter().any(has_error);
     // A move of a watched key aborts the transaction.
     if is_refused || is_exec && has_watched && tested == Reply::Null {
         if is_exec {

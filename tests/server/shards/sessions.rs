@@ -138,3 +138,36 @@ fn after_readonly_a_replica_serves_the_reads_of_its_shard() {
     nodes[0].server.signal("CONT");
     assert_eq!(client.reply(), Reply::Integer(2));
 }
+
+#[test]
+fn a_new_client_can_end_a_busy_script() {
+    let nodes = start_shards("ggg", &["--busy-reply-threshold", "10"]);
+    let mut busy = nodes[0].standalone();
+    busy.send_line("EVAL \"while true do end\" 0");
+    wait_until("the script is busy", || nodes[0].run("PING").is_error());
+    check(&mut nodes[0].standalone(), "SCRIPT KILL => +OK");
+    assert!(busy.reply().is_error());
+}
+
+#[test]
+fn the_limits_of_a_client_count_its_requests_and_merged_replies() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, value) = (nodes[0].standalone(), "v".repeat(60_000));
+    check(&mut client, "CONFIG SET client-output-buffer-limit \"normal 100000 0 0\" maxmemory-clients 3mb => +OK");
+    assert_eq!(client.command(&["MSET", "a", &value, "b", &value]), Reply::ok());
+    let (mut reader, mut writer) = (nodes[0].standalone(), nodes[0].standalone());
+    reader.send_line("MGET a b");
+    assert_eq!(reader.read_until_closed(), b"");
+    let _ = writer.try_send(&[&b"*1\r\n$9000000\r\n"[..], &vec![b'v'; 4 << 20]].concat());
+    assert_eq!(writer.read_until_closed(), b"");
+}
+
+#[test]
+fn tracking_ends_on_all_shards() {
+    let nodes = start_shards("ggg", &[]);
+    let mut client = nodes[0].standalone();
+    client.hello(Protocol::Resp3);
+    check(&mut client, "CLIENT TRACKING on BCAST\nCLIENT TRACKING off\nCLIENT TRACKING on");
+    check(&mut nodes[1].standalone(), "SET a 1 => +OK");
+    check(&mut client, "GET a => \"1\"");
+}

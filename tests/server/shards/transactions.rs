@@ -53,6 +53,8 @@ fn each_node_runs_them_as_one_server() {
             SINTERSTORE c a b               => :2
             SMOVE a c 1                     => :1
             SORT c STORE a                  => :3
+            MSET w1 9 w2 8 w3 7 n3 three
+            SORT a BY w* LIMIT 0 2 GET n* GET # => ["three" "3" nil "2"]
             LMOVE a b LEFT RIGHT            => contains "WRONGTYPE"
             LMOVE a {b}2 LEFT RIGHT         => "1"
             LMPOP 3 {c}none {b}2 a LEFT     => ["{b}2" ["1"]]
@@ -250,4 +252,66 @@ fn other_clients_and_other_products_keep_their_errors() {
         "MSET b 1 c 1 => contains \"CROSSSLOT\"\nCLUSTER TXEND ABORT 1 => contains \"Only the nodes\"",
     );
     check(&mut nodes[0].standalone(), "MSET b 1 c 1 => +OK\nMSET a 2 b 2 => contains \"runs Redis\"\nGET b => \"1\"");
+}
+
+#[test]
+fn a_queue_keeps_its_order_and_its_errors_around_commands_that_need_several_shards() {
+    let nodes = start_shards("gggw", &["--rename-command", "blpop", "take"]);
+    let (mut client, mut subscriber) = (nodes[3].standalone(), nodes[1].standalone());
+    check(&mut subscriber, "SUBSCRIBE news");
+    check(
+        &mut client,
+        r##"
+        MULTI
+        SET {a}x 1
+        PUBLISH news 1
+        EVAL "redis.call('publish', 'news', 2) return redis.call('incr', '{a}x')" 2 a b
+        PUBLISH news 3
+        EVAL "return redis.call('incr', '{a}x')" 1 a
+        RENAME {a}x {b}x
+        EXEC                            => [+OK _ :2 _ :3 +OK]
+        XADD a 1-1 f v
+        XGROUP CREATE a g 0
+        MULTI
+        XREADGROUP GROUP g me STREAMS a b > >
+        EXEC
+        XPENDING a g                    => [:0 _ _ _]
+        TAKE b c 0.01                   => nil
+        FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function(k) return redis.call('get', k[1]) end)"
+        FCALL f 2 {b}x c                => "3"
+        FUNCTION DELETE lib
+        FCALL f 2 {b}x c                => -ERR Function not found
+        "##,
+    );
+    assert_eq!([(); 3].map(|()| subscriber.reply().items()[2].text().to_owned()), ["1", "2", "3"]);
+}
+
+#[test]
+fn scripts_follow_the_memory_limit_of_each_shard_and_work_in_an_open_slot() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, incr) = (nodes[1].standalone(), "EVAL \"return redis.call('incr', KEYS[1])\" 1");
+    check(&mut client, "RPUSH b 1 2");
+    check(&mut nodes[0].server.client(), "CONFIG SET maxmemory 1");
+    check(&mut client, &format!("MULTI\n{incr} a\n{incr} {{b}}x\nEXEC => contains \"OOM\"\nEXISTS a => :0"));
+    check(&mut client, "EVAL \"return redis.call('lpop', KEYS[2])\" 2 a b => \"1\"");
+    check(&mut client, "EVAL \"return redis.call('lpush', KEYS[2], 0)\" 2 a b => contains \"OOM\"");
+    check(&mut nodes[1].server.client(), &format!("CLUSTER SETSLOT 3300 IMPORTING {}", nodes[0].id()));
+    check(
+        &mut nodes[0].server.client(),
+        &format!("CONFIG SET maxmemory 0\nCLUSTER SETSLOT 3300 MIGRATING {}", nodes[1].id()),
+    );
+    check(
+        &mut client,
+        &format!("MULTI\n{incr} {{b}}x\nDECR a\nEXEC => [:1 :-1]\nRENAME {{b}}x b => +OK\nGET b => \"1\""),
+    );
+}
+
+#[test]
+fn a_pause_of_writes_delays_no_read() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut writer, mut reader) = (nodes[0].standalone(), nodes[1].standalone());
+    writer.send(&b"MSET a 1 b 1 c 1\r\n".repeat(200));
+    assert_eq!(writer.reply(), Reply::ok());
+    check(&mut reader, "CLIENT PAUSE 600000 WRITE\nGET a => \"1\"\nMGET b c => [\"1\" \"1\"]\nCLIENT UNPAUSE");
+    (1..200).for_each(|_| assert_eq!(writer.reply(), Reply::ok()));
 }

@@ -203,13 +203,15 @@ impl Router {
         let lease = attempt.lease_ms.to_string();
         match message {
             Message::Hold { may_wait } => {
-                let switches =
-                    [if share.may_write || share.writes { b'w' } else { b'r' }, if may_wait { b'q' } else { b'-' }];
-                let (id, slots) = (attempt.id.to_string(), share.held_slots().encode());
-                route.push_command(
-                    &[b"CLUSTER", b"PART", b"HOLD", id.as_bytes(), &switches, lease.as_bytes(), &slots],
-                    expected,
-                );
+                let (name, mode): (&[&[u8]], _) = match share.may_write {
+                    true => (&[b"CLUSTER", b"TXHOLD"], b'w'),
+                    false => (&[b"CLUSTER", b"PART", b"HOLD"], b'r'),
+                };
+                let (id, switches, slots) =
+                    (attempt.id.to_string(), [mode, if may_wait { b'q' } else { b'-' }], share.held_slots().encode());
+                let words: SmallVec<[&[u8]; 8]> =
+                    name.iter().copied().chain([id.as_bytes(), &switches, lease.as_bytes(), &slots]).collect();
+                route.push_command(&words, expected);
                 if !share.looks.bytes.is_empty() {
                     route.push_command(
                         &[b"CLUSTER", b"TXREAD", b"LOOK", &attempt.part(session, &[&share.looks.bytes], false)],

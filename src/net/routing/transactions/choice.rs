@@ -105,7 +105,7 @@ impl Plan {
             .collect()
     }
 
-    /// For a plan of [`Planner::plan_looks`]. `first_states` has the states of the keys at the first attempt.
+    /// For a plan of [`Planner::plan_looks`]. `first_states` has the states of the keys before the first wait, if the call has waited.
     pub fn choose_steps(&mut self, call: &Call<'_>, seen: &[Vec<u8>], first_states: &[Vec<u8>]) {
         let (args, keys) = (&call.args, call.keys());
         let states: Vec<KeyState<'_>> = seen[..keys.len()].iter().map(|reply| state_of(reply)).collect();
@@ -143,10 +143,10 @@ impl Plan {
                     self.sources[0] = Source::Step(ReplyAt(shares[failed], reply));
                     return;
                 }
-                for (id, state) in ids.iter_mut().zip(first_states).filter(|(id, _)| **id == b"$") {
+                for (id, state) in ids.iter_mut().zip(first_states).filter(|(id, _)| matches!(**id, b"$" | b"+")) {
                     *id = state_of(state).last_stream_id();
                 }
-                self.read_streams(call, &shares, &ids, call.command.has(WRITE))
+                self.read_streams(call, &shares, &ids)
             }
             Across::Values | Across::Rule => unreachable!("such a call needs values"),
         };
@@ -157,6 +157,7 @@ impl Plan {
         let (mut words, mut keys, share) = (call.args.clone(), KeyRefs::new(), self.looks[number].at.0);
         keys::find_keys(call.command, &call.args, &mut keys).expect("the plan has found the keys");
         keys.iter().for_each(|key| words[key.index as usize] = call.args[keys[number].index as usize]);
+        words[0] = call.default_name();
         if writes {
             self.shares[share].add_write(false);
         }
@@ -182,6 +183,9 @@ impl Plan {
         let evaluated: Vec<_> =
             open.iter().map(|at| (calls[*at].db, calls[*at].command, &calls[*at].args[..])).collect();
         let items = items_of(&self.shares, |share| &share.looks);
+        for Look { key, at: ReplyAt(share, number), .. } in &self.libraries {
+            client.executor.borrow_library(key, items[*share].get(*number).and_then(|code| raw_reply::text(code)))?;
+        }
         let fetched = self.looks.iter().map(|look| fetched(look.db, &look.key, items[look.at.0].get(look.at.1)?));
         let fetched: Vec<_> = fetched.collect::<Option<_>>().ok_or(ReplyError::UnreadableValue)?;
         let evaluation = client.executor.evaluate(client.session, &fetched, &evaluated)?;
@@ -197,11 +201,11 @@ impl Plan {
                 None => share.puts.push(StepKind::Put, *db, &[key]),
             };
             share.add_write(value.is_none());
-            self.needs_memory |= value.is_some() && evaluated.iter().any(|(_, command, _)| command.has(RUNS_SCRIPT));
         }
+        self.needs_memory |= evaluation.needs_memory;
         for event in &evaluation.events {
-            let share =
-                self.looks.iter().find(|look| look.db == event.db && look.key == event.key).map(|look| look.at.0);
+            let found = self.looks.binary_search_by_key(&(event.db, &event.key), |look| (look.db, &look.key));
+            let share = found.ok().map(|at| self.looks[at].at.0);
             let words: Vec<&[u8]> = [&event.key[..], event.name.as_bytes()]
                 .into_iter()
                 .chain(event.fields.iter().map(Vec::as_slice))
@@ -209,8 +213,10 @@ impl Plan {
             self.shares[share.unwrap_or(self.home)].puts.push(StepKind::Event, event.db, &words);
         }
         let home = &mut self.shares[self.home];
-        for message in &evaluation.messages {
-            home.steps.push(StepKind::Derived, 0, &message.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        for (number, message) in evaluation.messages.iter().rev() {
+            let (place, mut step) = (self.places[*number], Vec::new());
+            StepKind::Publish.write(&mut step, 0, &message.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            home.steps.bytes.splice(place..place, step);
             home.writes = true;
         }
         for (at, reply) in open.into_iter().zip(raw_reply::replies(&evaluation.replies)) {

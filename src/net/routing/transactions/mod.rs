@@ -19,7 +19,7 @@ mod rule;
 mod signals;
 pub mod takeover;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
 use self::attempt::Attempt;
@@ -31,20 +31,20 @@ use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::cluster::transactions::PROOF_MS;
 use crate::cluster::transactions::coordinator::{Outcome, Then};
-use crate::engine::Engine;
+use crate::engine::{Engine, Session};
 use crate::execution::across::evaluation::{NotEvaluated, UNDECLARED_KEY};
 use crate::execution::across::participant::Declined;
-use crate::execution::queue;
 use crate::execution::registry::Command;
-use crate::execution::spec::{RUNS_QUEUE, WRITE};
+use crate::execution::spec::{RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::execution::spread::Across;
+use crate::execution::{Refusal, acl_check, queue};
 use crate::resp::{ReplyError, ReplyWriter, raw_reply};
 use crate::store::DbIndex;
 
 /// Other requests wait this long for a hold without a record. The time doubles if that was too short.
 const LEASE_MS: std::ops::RangeInclusive<u64> = 400..=60_000;
-/// A script may use this many undeclared keys in the slots of its declared keys. Each costs an attempt.
-const UNDECLARED_MAX: usize = 32;
+/// Number of attempts that may find further keys. A script finds one in each, and only in the slots of its declared keys.
+const DISCOVERIES_MAX: usize = 32;
 /// A read of streams for a group looks again after this time, because not each change of a group causes a signal.
 const GROUP_RETRY_MS: u64 = 1000;
 /// Time for which a node may stay unknown, because its first heartbeat is on its way.
@@ -57,7 +57,9 @@ struct Lessons {
     moved: BTreeMap<(DbIndex, Vec<u8>), NodeId>,
     /// A write with keys in several slots must be evaluated, because one of them is leaving its shard.
     keeps_slots_apart: bool,
-    undeclared: Vec<(DbIndex, Vec<u8>)>,
+    /// The keys that scripts or patterns have needed, and the number of attempts that have found them.
+    undeclared: BTreeSet<(DbIndex, Vec<u8>)>,
+    discoveries: usize,
     /// False if the request has waited long enough for a node to announce what it can do.
     is_patient: bool,
 }
@@ -85,7 +87,7 @@ pub(super) struct Transaction {
     lease_ms: u64,
     /// Set for a command that blocks. The inner `None` means no deadline.
     deadline_ms: Option<Option<u64>>,
-    /// For a command that only looks at its keys, the replies to these looks in the first and in the last attempt.
+    /// For a command that only looks at its keys, the replies to these looks before its first wait, and the last ones.
     first_seen: Vec<Vec<u8>>,
     last_seen: Vec<Vec<u8>>,
     /// The error with which the choice has ended the attempt.
@@ -112,6 +114,16 @@ impl Transaction {
     pub fn wake_ms(&self) -> Option<u64> {
         let Stage::Waiting(signals) = &self.stage else { return None };
         self.deadline_ms.flatten().into_iter().chain(signals.retry_ms).min()
+    }
+
+    /// Lets the next attempt fetch more keys, or else fails with `error`.
+    fn discover(&mut self, keys: Option<BTreeSet<(DbIndex, Vec<u8>)>>, error: ReplyError) {
+        self.lessons.discoveries += 1;
+        match keys.filter(|_| self.lessons.discoveries <= DISCOVERIES_MAX) {
+            Some(keys) => self.lessons.undeclared.extend(keys),
+            None => self.failure = Some(error),
+        }
+        self.has_learned = true;
     }
 
     pub fn held_bytes(&self) -> usize {
@@ -235,6 +247,7 @@ impl Router {
             if let ([call], false, None) = (calls, request.is_exec(), transaction.deadline_ms) {
                 transaction.deadline_ms = choice::deadline_of(call).ok().flatten();
             }
+            calls.iter().try_for_each(|call| check_script_rights(client.session, call)).map_err(NoPlan::Refused)?;
             let (worker, topology, lessons) = (&client.executor.worker, &*self.topology, &transaction.lessons);
             Planner { worker, topology, lessons, plan: Plan::default() }.plan(calls, request.is_exec(), &self.watches)
         });
@@ -363,6 +376,9 @@ impl Router {
             }
             (self.stall, self.is_stalled) = (None, false);
             transaction.lessons.moved.clear();
+            if transaction.first_seen.is_empty() {
+                transaction.first_seen = transaction.last_seen.clone();
+            }
             let requests = plan.signal_requests(&calls[0], &transaction.last_seen).into_iter();
             let is_for_group = request.command.spec.across == Across::Streams && request.command.has(WRITE);
             let requests = requests.map(|(share, request)| (plan.shares[share].node_id, request));
@@ -373,6 +389,12 @@ impl Router {
             ))))
         })
     }
+}
+
+/// The shards check the rights for the other commands. They may have changed since the command was queued.
+fn check_script_rights(session: &Session, Call { db, command, args }: &Call<'_>) -> Result<(), ReplyError> {
+    let user = session.user().filter(|_| session.is_restricted() && command.has(RUNS_SCRIPT));
+    user.map_or(Ok(()), |user| acl_check::check(user, command, args, *db).map_err(|denial| denial.error(user, command)))
 }
 
 /// Completes the plan. Returns false if the attempt cannot go on.
@@ -386,9 +408,6 @@ fn choose(client: &mut Client<'_>, transaction: &mut Transaction, request: Reque
             return transaction.failure.is_none();
         } else if plan.kind == PlanKind::States {
             let Some(seen) = plan.seen() else { return false };
-            if transaction.first_seen.is_empty() {
-                transaction.first_seen = seen.clone();
-            }
             plan.choose_steps(&calls[0], &seen, &transaction.first_seen);
             transaction.last_seen = seen;
             return true;
@@ -397,15 +416,11 @@ fn choose(client: &mut Client<'_>, transaction: &mut Transaction, request: Reque
             Ok(()) => return true,
             Err(NotEvaluated::Busy) => {}
             Err(NotEvaluated::Failed(error)) => transaction.failure = Some(error),
+            Err(NotEvaluated::Wanted(keys)) => transaction.discover(Some(keys), Refusal::CrossShard.into()),
             Err(NotEvaluated::Undeclared(db, key)) => {
                 let slot_of = |db, key: &[u8]| client.executor.worker.engine.keyspace.placement(db).slot(key);
                 let is_near = plan.looks.iter().any(|look| slot_of(look.db, &look.key) == slot_of(db, &key));
-                if is_near && transaction.lessons.undeclared.len() < UNDECLARED_MAX {
-                    transaction.lessons.undeclared.push((db, key));
-                    transaction.has_learned = true;
-                } else {
-                    transaction.failure = Some(UNDECLARED_KEY);
-                }
+                transaction.discover(is_near.then_some([(db, key)].into()), UNDECLARED_KEY);
             }
         }
         false

@@ -20,7 +20,7 @@ use crate::execution::delays::may_write;
 use crate::execution::keys::{self, KeyFlags};
 use crate::execution::registry::Command;
 use crate::execution::scripts::{self, ScriptRef};
-use crate::execution::spec::{DENYOOM, READONLY, REMOVES, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use crate::execution::spec::{DENYOOM, NAMES_FUNCTION, READONLY, REMOVES, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::execution::spread::{Across, KeyGroups, Merge, Spread};
 use crate::net::routing::merge::{self, Answer};
 use crate::net::routing::plan::NoPlan;
@@ -41,6 +41,11 @@ pub(super) struct Call<'c> {
 pub(super) type Keys<'c> = SmallVec<[(DbIndex, &'c [u8], KeyFlags); 4]>;
 
 impl<'c> Call<'c> {
+    /// A derived step needs this name, also after `rename-command`.
+    pub fn default_name(&self) -> &'static [u8] {
+        self.command.spec.name.as_bytes()
+    }
+
     pub fn keys(&self) -> Keys<'c> {
         keys::of_call(self.command, self.db, &self.args)
     }
@@ -122,11 +127,16 @@ pub(super) struct Plan {
     pub shares: Vec<Share>,
     /// One for each call.
     pub sources: Vec<Source>,
+    /// The looks at values are in the order of their databases and keys.
     pub looks: Vec<Look>,
     /// The share that runs the commands without keys.
     pub home: usize,
     pub needs_memory: bool,
     pub kind: PlanKind,
+    /// For each evaluated call, its place in the steps of the home share.
+    pub places: Vec<usize>,
+    /// The functions that this node lacks.
+    pub libraries: Vec<Look>,
 }
 
 /// What the looks of a plan bring.
@@ -180,6 +190,7 @@ impl Planner<'_> {
             || calls.iter().zip(&keys).zip(&is_evaluated).filter(|(_, is_evaluated)| **is_evaluated).map(|it| it.0);
         self.plan_fetches(evaluated())?;
         for ((call, keys), is_evaluated) in calls.iter().zip(&keys).zip(&is_evaluated) {
+            self.plan.places.extend(is_evaluated.then_some(self.plan.shares[self.plan.home].steps.bytes.len()));
             let source = if *is_evaluated { Source::Open } else { self.plan_steps(call, keys)? };
             self.plan.sources.push(source);
         }
@@ -223,21 +234,36 @@ impl Planner<'_> {
     fn choose_evaluated(&mut self, calls: &[Call<'_>], keys: &[Keys<'_>]) -> Result<Vec<bool>, NoPlan> {
         let (mut copied, mut is_evaluated) = (BTreeSet::new(), vec![false; calls.len()]);
         for (number, (call, keys)) in calls.iter().zip(keys).enumerate().rev() {
-            is_evaluated[number] =
-                keys.iter().any(|(db, key, _)| copied.contains(&(*db, *key))) || self.spans(call, keys)?;
-            let uses_any_key = call.command.needs_all_slots(&call.args) || is_about_all_keys(call.command);
-            if uses_any_key && (is_evaluated[number] || !copied.is_empty()) {
+            let (command, placement) = (call.command, self.worker.engine.keyspace.placement(call.db));
+            let has_patterns = command.has_keys() && command.needs_all_slots(&call.args);
+            is_evaluated[number] = keys.iter().any(|(db, key, _)| copied.contains(&(*db, *key)))
+                || command.has(RUNS_SCRIPT) && self.may_use_copied(call, keys, &copied)
+                || has_patterns && (!copied.is_empty() || command.reaches_other_slots(&call.args, placement))
+                || self.spans(call, keys)?;
+            if (is_about_all_keys(command) || !has_patterns && command.needs_all_slots(&call.args))
+                && !copied.is_empty()
+            {
                 return Err(NoPlan::Refused(Refusal::CrossShard.into()));
             } else if is_evaluated[number] {
                 copied.extend(keys.iter().map(|(db, key, _)| (*db, *key)));
+                copied.extend(self.lessons.undeclared.iter().map(|(db, key)| (*db, &key[..])));
             }
         }
         Ok(is_evaluated)
     }
 
+    /// Returns true if a script can name one of the copied keys without declaring it.
+    fn may_use_copied(&self, call: &Call<'_>, keys: &Keys<'_>, copied: &BTreeSet<(DbIndex, &[u8])>) -> bool {
+        let slot_of = |db: DbIndex, key: &[u8]| self.worker.engine.keyspace.placement(db).slot(key);
+        let script = scripts::find(self.worker, call.command, &call.args);
+        script.is_none_or(|script| script.isolation() != Isolation::Parallel)
+            && copied.iter().any(|(db, key)| keys.iter().any(|own| slot_of(own.0, own.1) == slot_of(*db, key)))
+    }
+
     /// Returns true if the call needs keys of several shards at once.
     fn spans(&mut self, call: &Call<'_>, keys: &Keys<'_>) -> Result<bool, NoPlan> {
-        if keys.len() < 2 || matches!(call.command.spread, Spread::Split(_)) || stream_ids(call, keys).is_some() {
+        let is_split = matches!(call.command.spread, Spread::Split(_)) || only_reads_streams(call, keys).is_some();
+        if keys.len() < 2 || is_split {
             return Ok(false);
         }
         let (mut places, must_part) = (BTreeSet::new(), self.lessons.keeps_slots_apart && call.command.has(WRITE));
@@ -257,6 +283,11 @@ impl Planner<'_> {
             let writes = may_write(self.worker, call.command, &call.args)
                 || call.command.has(RUNS_SCRIPT) && !call.command.has(READONLY);
             has_script |= writes && call.command.has(RUNS_SCRIPT);
+            if call.command.has(NAMES_FUNCTION) && self.worker.engine.catalog.function(call.args[1]).is_none() {
+                let home = self.plan.home;
+                let at = ReplyAt(home, self.plan.shares[home].looks.push(StepKind::Library, call.db, &call.args[1..2]));
+                self.plan.libraries.push(Look { db: call.db, key: call.args[1].to_vec(), at });
+            }
             for (db, key, flags) in keys.iter().filter(|(db, ..)| *db < self.worker.engine.keyspace.database_count()) {
                 let (is_read, is_written) = uses.entry((*db, *key)).or_default();
                 // SET with GET and similar commands can read a key that they replace.
@@ -265,7 +296,10 @@ impl Planner<'_> {
                     writes && (flags & keys::RO == 0 || keys.len() == 1 || call.command.spec.across == Across::Streams);
             }
         }
-        uses.extend(self.lessons.undeclared.iter().map(|(db, key)| ((*db, &key[..]), (true, has_script))));
+        for (db, key) in &self.lessons.undeclared {
+            let known = uses.entry((*db, &key[..])).or_default();
+            *known = (true, known.1 || has_script);
+        }
         for ((db, key), (is_read, is_written)) in uses {
             let share = self.look(if is_read { StepKind::Value } else { StepKind::Outline }, db, key)?;
             self.plan.shares[share].may_write |= is_written;
@@ -283,9 +317,9 @@ impl Planner<'_> {
 
     fn plan_steps(&mut self, call: &Call<'_>, keys: &Keys<'_>) -> Result<Source, NoPlan> {
         let (Call { db, command, args }, home) = (call, self.plan.home);
-        if let Some(ids) = stream_ids(call, keys) {
+        if let Some(ids) = only_reads_streams(call, keys) {
             let shares = keys.iter().map(|(db, key, _)| self.share_of_key(*db, key)).collect::<Result<Vec<_>, _>>()?;
-            return Ok(self.plan.read_streams(call, &shares, ids, command.has(WRITE)));
+            return Ok(self.plan.read_streams(call, &shares, ids));
         }
         match (command.spread, KeyGroups::of_call(command, args)) {
             (Spread::Split(merge), Some(groups)) => {
@@ -329,6 +363,10 @@ impl Planner<'_> {
             || !command.has_keys() && command.has(WRITE | READONLY)
             || command.has(RUNS_SCRIPT)
                 && script.as_ref().is_none_or(|script| script.isolation() != Isolation::Parallel);
+        self.plan.needs_memory |= command.has(RUNS_SCRIPT)
+            && !command.has(READONLY)
+            && (script.is_none() || scripts::may_write(self.worker, command, args))
+            && !scripts::allows_full_memory(self.worker, command, args);
         if !command.may_run_twice() && !command.has(READONLY) {
             share.add_write(command.has(REMOVES));
         }
@@ -354,6 +392,11 @@ pub(super) fn stream_ids<'c, 'a>(call: &'c Call<'a>, keys: &Keys<'_>) -> Option<
     (keys.len() > 1 && call.args[start - 1].eq_ignore_ascii_case(b"STREAMS")).then(|| &call.args[start + keys.len()..])
 }
 
+/// A read for a group could fail on one shard after it has taken entries on another.
+fn only_reads_streams<'c, 'a>(call: &'c Call<'a>, keys: &Keys<'_>) -> Option<&'c [&'a [u8]]> {
+    stream_ids(call, keys).filter(|_| !call.command.has(WRITE))
+}
+
 pub(super) fn error_reply(error: &ReplyError) -> Vec<u8> {
     let mut bytes = Vec::new();
     ReplyWriter::new(&mut bytes, Protocol::Resp2).error(error);
@@ -367,15 +410,22 @@ pub(super) fn items_of(shares: &[Share], steps: fn(&Share) -> &Steps) -> Vec<Vec
 
 impl Plan {
     /// Adds a step for each stream of a call. `shares` and `ids` have an item for each key.
-    pub fn read_streams(&mut self, call: &Call<'_>, shares: &[usize], ids: &[&[u8]], writes: bool) -> Source {
+    pub fn read_streams(&mut self, call: &Call<'_>, shares: &[usize], ids: &[&[u8]]) -> Source {
         let (options, keys) = call.args.split_at(call.args.len() - 2 * ids.len());
         self.shares[self.home].steps.push(StepKind::Count, call.db, &call.args);
         let read = |((number, key), id): ((&usize, &&[u8]), &&[u8])| {
             let share = &mut self.shares[*number];
-            if writes {
+            if call.command.has(WRITE) {
                 share.add_write(false);
             }
-            ReplyAt(*number, share.steps.push(StepKind::Derived, call.db, &[options, &[*key, *id]].concat()))
+            ReplyAt(
+                *number,
+                share.steps.push(
+                    StepKind::Derived,
+                    call.db,
+                    &[&[call.default_name()], &options[1..], &[*key, *id]].concat(),
+                ),
+            )
         };
         Source::Streams(shares.iter().zip(keys).zip(ids).map(read).collect())
     }

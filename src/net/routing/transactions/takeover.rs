@@ -32,7 +32,8 @@ use crate::resp::encode_command;
 const PERIOD: Duration = Duration::from_millis(20);
 /// Time for which a message waits for its link.
 const LINK_TIME: Duration = Duration::from_millis(100);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pauses between two attempts grow within this range.
+const RETRY_MS: std::ops::RangeInclusive<u64> = 50..=2000;
 /// A shard that the cluster has not known for this time has no record, because it could not have left with one.
 const GONE_MS: u64 = 10_000;
 /// Number of records that this node takes over at the same time.
@@ -83,9 +84,13 @@ async fn take_over(engine: &Arc<Engine>, head: &RecordHead) {
     let shards: Vec<NodeId> = head.shards.iter().copied().filter(|shard| *shard != own).chain([own]).collect();
     let ((mut coordinator, mut round), mut known_ms) =
         (Coordinator::resume(shards.len()), vec![clock::steady_ms(); shards.len()]);
+    let began_ms = clock::steady_ms();
     let outcome = loop {
         if round.then == Then::AnswersAgain {
-            sleep(RETRY_PAUSE).await;
+            sleep(Duration::from_millis(
+                ((clock::steady_ms() - began_ms) / 16).clamp(*RETRY_MS.start(), *RETRY_MS.end()),
+            ))
+            .await;
             let stage = engine.catalog.current().transactions.get(&head.id).map(|record| record.head.stage);
             if stage != Some(head.stage) || engine.is_replica() {
                 return;
