@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind, StoredVoting};
+use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind, StoredVoting, cairn_flag};
 use super::node::{Introduction, Node, NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
@@ -322,12 +322,13 @@ impl ClusterState {
         if understands {
             node.set(flag::EXTENSIONS, true);
         }
+        let old_program = (node.product, node.has_announced(cairn_flag::GROUPS));
         (node.product, node.has_no_log) = (Some(header.product), extensions.has_no_log);
         node.cairn_flags = header.cairn_flags;
         let old = node.profile;
         node.profile = extensions.profile.unwrap_or(old);
-        let has_new_routing =
-            (old.needs_routing, old.standalone_ports) != (node.profile.needs_routing, node.profile.standalone_ports);
+        let has_new_routing = old_program != (node.product, node.has_announced(cairn_flag::GROUPS))
+            || (old.needs_routing, old.standalone_ports) != (node.profile.needs_routing, node.profile.standalone_ports);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         if !is_bare(header, extensions) {
             let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());

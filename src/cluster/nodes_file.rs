@@ -91,6 +91,7 @@ impl ClusterState {
         let _ = self.move_records().try_for_each(|record| write!(text, " slotMove {record}"));
         let times = [
             ("primarySince", self.slot_history.primary_since_ms),
+            ("primaryUntil", self.slot_history.primary_until_ms),
             ("shardRemovedAt", self.slot_history.shard_removed_ms),
             ("inShardSince", self.slot_history.in_shard_since_ms),
             ("shardCreatedAt", self.slot_history.shard_created_ms),
@@ -286,6 +287,7 @@ impl ClusterState {
                 "openVote" => self.open_votes.push(OpenVote::parse(value)?),
                 "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
                 "primarySince" => self.slot_history.primary_since_ms = value.parse().ok()?,
+                "primaryUntil" => self.slot_history.primary_until_ms = value.parse().ok()?,
                 "shardRemovedAt" => self.slot_history.shard_removed_ms = value.parse().ok()?,
                 "inShardSince" => self.slot_history.in_shard_since_ms = value.parse().ok()?,
                 "shardCreatedAt" => self.slot_history.shard_created_ms = value.parse().ok()?,

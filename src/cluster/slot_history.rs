@@ -11,6 +11,8 @@ use super::state::ClusterState;
 pub struct SlotHistory {
     /// When this node last changed from a replica to a primary. Before that, it may have lagged behind its primary.
     pub primary_since_ms: u64,
+    /// When this node last changed from a primary to a replica.
+    pub primary_until_ms: u64,
     /// When any shard last ended, because it had no slots left. Only its logs had the earlier changes of these slots.
     pub shard_removed_ms: u64,
     /// When this node entered its current shard. Earlier records in its log belong to another data set.

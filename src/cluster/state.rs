@@ -429,6 +429,9 @@ impl ClusterState {
 
     /// Makes a node a replica of `primary`. `None` is a primary that this node does not know.
     pub(super) fn set_replica(&mut self, key: NodeKey, primary: Option<NodeKey>) {
+        if key == self.myself && self.myself().is_primary() {
+            self.slot_history.primary_until_ms = self.environment.unix_ms;
+        }
         let node = self.node_mut(key);
         node.set(flag::PRIMARY | flag::MIGRATE_TO, false);
         node.set(flag::REPLICA, true);

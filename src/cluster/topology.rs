@@ -29,8 +29,8 @@ pub struct TopologyNode {
     pub shard_id: NodeId,
     pub has_standalone_port: bool,
     pub is_replica: bool,
-    /// False for Redis, Valkey and Cairn 0.4.
-    pub has_shard_sessions: bool,
+    /// False for Redis, Valkey and Cairn 0.4. `None` before the first heartbeat of the node.
+    pub has_shard_sessions: Option<bool>,
 }
 
 /// The node that runs the requests of `standalone-port`.
@@ -283,7 +283,10 @@ impl ClusterState {
                 shard_id: node.shard_id,
                 has_standalone_port: node.profile.standalone_ports != ClientPorts::default(),
                 is_replica: node.is_replica(),
-                has_shard_sessions: *key == self.myself || node.has_announced(cairn_flag::GROUPS),
+                has_shard_sessions: match *key == self.myself {
+                    true => Some(true),
+                    false => node.product.map(|_| node.has_announced(cairn_flag::GROUPS)),
+                },
             }
         };
         let (mut primaries, mut is_covered) = (Vec::new(), true);

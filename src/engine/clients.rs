@@ -106,6 +106,8 @@ pub mod flag {
     pub const ROUTED: u32 = 1 << 25;
     /// The connection runs the requests of a routed client for the slots of this node.
     pub const SHARD_SESSION: u32 = 1 << 26;
+    /// The reason for `BLOCKED` is a pause.
+    pub const PAUSED: u32 = 1 << 27;
 }
 
 /// The keys that a client watches, for INFO and CLIENT LIST.
@@ -553,7 +555,9 @@ impl Clients {
             let watched = client.watched.lock();
             key_hashes.extend(watched.key_hashes.iter().copied());
             census.watching += usize::from(!watched.key_hashes.is_empty());
-            census.blocked += usize::from(client.has_flag(flag::BLOCKED) && !client.has_flag(flag::SHARD_SESSION));
+            // A routed client counts itself while it blocks on keys.
+            let is_counted = !client.has_flag(flag::SHARD_SESSION) || client.has_flag(flag::PAUSED);
+            census.blocked += usize::from(client.has_flag(flag::BLOCKED) && is_counted);
             census.subscribed += usize::from(client.kind() == ClientKind::Subscriber);
             census.active += usize::from(now_ms < client.last_active_ms.load(Ordering::Relaxed) + ACTIVE_MS);
         }

@@ -220,9 +220,13 @@ impl<'a> CommandKeyspace<'a> {
     /// command of an import, the next one belongs to another client, so keys expire again.
     pub fn refresh_time(&mut self) {
         if !self.is_replay() {
-            let now_ms = clock::unix_ms();
-            (self.expiry_time, self.wall_ms) = (ExpiryTime::Now(now_ms), now_ms);
+            self.set_time(clock::unix_ms());
         }
+    }
+
+    /// Sets the Unix time that decides which keys have expired, and to which relative expiries are added.
+    pub fn set_time(&mut self, now_ms: u64) {
+        (self.expiry_time, self.wall_ms) = (ExpiryTime::Now(now_ms), now_ms);
     }
 
     /// Returns the current time in the format of access clocks.

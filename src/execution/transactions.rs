@@ -7,15 +7,15 @@ use super::context::{CommandResult, Cx};
 use super::effects;
 use super::queue;
 use super::replication::copy_check;
+use super::scripts::OTHER_SHARD;
 use super::spec::{ADMIN, CommandGroup, RUNS_SCRIPT, WRITE};
 use super::statistics::{self, Traffic};
-use super::undo::undo_if_refused;
+use super::undo::{undo_if_off_shard, undo_if_refused};
 use crate::base::clock;
 use crate::engine::OnExpired;
 use crate::engine::clients::session::Transaction;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::propagation::feeds::Propagator;
-use crate::log::journal_health::JournalError;
 use crate::resp::ReplyError;
 
 pub fn unwatch_all(cx: &mut Cx<'_>) {
@@ -34,11 +34,11 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         return Ok(());
     }
     let db = cx.session.db;
-    if let Err(refusal) = run_queue(cx, transaction) {
+    if let Err(error) = run_queue(cx, transaction) {
         cx.session.select(db);
         // EXEC replies with an error now. So cancel the delayed reply of a command such as DEBUG RELOAD.
         cx.session.blocked_on = None;
-        return Err(ReplyError::discarded_transaction(&effects::log_stopped_error(cx, refusal)));
+        return Err(ReplyError::discarded_transaction(&error));
     }
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
@@ -113,8 +113,8 @@ pub(super) fn run_queued(cx: &mut Cx<'_>, args: &[&[u8]]) {
     statistics::record_call(cx.worker, cx.session, cx.command, args, took_ns, failed);
 }
 
-/// Runs the queued commands. After an undo, stops and returns the error of the log.
-fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> Result<(), JournalError> {
+/// Runs the queued commands. After an undo, stops and returns its reason.
+fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandResult {
     let (exec, changes_before, mut outcome) = (cx.command, cx.keyspace.changes, Ok(()));
     cx.in_exec = true;
     cx.session.has_writes_in_exec =
@@ -133,8 +133,11 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) -> Result<(), JournalEr
         }
         let had_refusal = cx.keyspace.pending_effects.refusal().is_some();
         run_queued(cx, &args);
-        if !had_refusal && let Some(refusal) = undo_if_refused(cx) {
-            outcome = Err(refusal);
+        if undo_if_off_shard(cx) {
+            outcome = Err(OTHER_SHARD);
+            break;
+        } else if !had_refusal && let Some(refusal) = undo_if_refused(cx) {
+            outcome = Err(effects::log_stopped_error(cx, refusal));
             break;
         }
     }

@@ -1,4 +1,5 @@
-//! Undoes a command, transaction or script after the log has refused one of its writes.
+//! Undoes a command, transaction or script after the log has refused one of its writes, or after a script has needed a
+//! key of another shard.
 //!
 //! The size of some writes is known only when they run. So the log can refuse a change that memory already has.
 //! The effects of all these changes are still pending, and their slots are still locked. So the log still has the old
@@ -21,6 +22,20 @@ use crate::log::journal_health::JournalError;
 #[inline]
 pub(super) fn undo_if_refused(cx: &mut Cx<'_>) -> Option<JournalError> {
     cx.keyspace.pending_effects.refusal().filter(|refusal| try_undo(cx, *refusal))
+}
+
+/// If a script has needed a key of another shard, undoes the running transaction or script. Returns true if it has
+/// undone a change.
+#[inline]
+pub(super) fn undo_if_off_shard(cx: &mut Cx<'_>) -> bool {
+    std::mem::take(&mut cx.session.has_left_shard) && undo_for_other_shard(cx)
+}
+
+#[cold]
+fn undo_for_other_shard(cx: &mut Cx<'_>) -> bool {
+    let sequences = cx.keyspace.pending_effects.old_sequences();
+    let report = |error: &UndoError| tracing::warn!("A script that needs another shard cannot be undone: {error}");
+    !sequences.is_empty() && undo(cx, sequences).inspect_err(report).is_ok()
 }
 
 /// Undoes a command that is not part of a transaction or script. Returns false if its changes stay.

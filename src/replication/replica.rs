@@ -473,7 +473,7 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
-        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches capa cairn-time-series capa eof capa psync2 capa cairn-slot-copy REPLCONF version 9.0.0";
+        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa cairn-json capa cairn-search capa cairn-vector-sets capa cairn-sketches capa cairn-time-series capa eof capa psync2 capa cairn-slot-copy capa cairn-transactions REPLCONF version 9.0.0";
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(

@@ -220,7 +220,7 @@ pub fn parse_unsigned<N: TryFrom<i64>>(text: &[u8]) -> Result<N, ReplyError> {
 mod tests {
     use super::*;
 
-    const OF_MODULES: &str = "json search deep-values vector-sets sketches time-series newest-commands";
+    const OF_MODULES: &str = "json search deep-values vector-sets sketches time-series newest-commands transactions";
 
     fn names(features: FeatureSet) -> String {
         features.iter().map(|feature| feature.row().name).collect::<Vec<_>>().join(" ")
@@ -240,7 +240,7 @@ mod tests {
         for (words, probe, missing, formats) in [
             ("capa eof", not_run, String::new(), [false, true]),
             ("capa psync2 rdb-only 1 version 9.0.0", not_run, String::new(), [true, false]),
-            (cairn, not_run, "vector-sets time-series".into(), [true, false]),
+            (cairn, not_run, "vector-sets time-series transactions".into(), [true, false]),
             ("capa psync2 version 9.1.0", not_run, format!("redis8-data redis8-commands {OF_MODULES}"), [true, true]),
             (
                 "capa psync2 version 8.1.0",

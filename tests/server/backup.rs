@@ -309,7 +309,7 @@ fn a_cluster_returns_to_the_moment_before_flushall() {
     wait_within(SILENT_TIMEOUT, "the old primary is a replica", || {
         nodes.iter().all(Node::is_ok) && nodes[0].run("INFO replication").text().contains("master_link_status:up")
     });
-    backup(&directory.text("later"), &nodes[2].server, &["--at", &before]).expect(1, "may have been a replica");
+    backup(&directory.text("later"), &nodes[2].server, &["--at", &before]).expect(0, "is intact: 650 keys");
     for name in ["exact", "later"] {
         restore(&directory.text(name), &nodes[2].server, &["--replace"]).expect(0, "Restored 650 keys");
         assert_same("the keys before FLUSHALL", &expected, &strings(primaries(&nodes)));

@@ -23,7 +23,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The other messages may be lost.
+    /// Returns true if the coordinator waits for an answer. The loss of a Release or an Abort does no harm.
     pub fn needs_answer(self) -> bool {
         !matches!(self, Message::Release | Message::Abort)
     }
@@ -71,7 +71,7 @@ pub enum Outcome {
 pub enum Then {
     /// [`Coordinator::answer`], for each message that needs an answer.
     Answers,
-    /// The same. These messages were lost before, so they should be sent after a pause.
+    /// Like `Answers`, but the round repeats messages without a usable answer. The caller pauses before it sends them.
     AnswersAgain,
     /// All slots are held. [`Coordinator::write`] or [`Coordinator::cancel`].
     Choice,

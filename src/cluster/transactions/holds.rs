@@ -69,7 +69,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The claims have a common slot.
+    /// Returns true if one claim must wait for the other. The caller has checked that they have a common slot.
     fn conflicts_with(&self, other: &Claim) -> bool {
         (self.writes || other.writes) && (self.transaction.is_some() || other.transaction.is_some())
     }
@@ -165,7 +165,8 @@ impl<W> HoldTable<W> {
         self.tickets.get_mut(&number).filter(is_granted).map(|ticket| ticket.state = state).is_some()
     }
 
-    /// Holds the slots of a prepared record. It takes the place of its transaction, if that has one here.
+    /// Holds the slots of a prepared record, and returns its ticket. If a ticket with the same claim is in use, the
+    /// record takes over this ticket.
     pub fn add_prepared(&mut self, claim: Claim) -> TicketNumber {
         let is_own = |ticket: &Ticket<W>| ticket.state == TicketState::InUse && ticket.claim == claim;
         let own = self.sharing(&claim.slots).find(|(_, ticket)| is_own(ticket)).map(|(number, _)| number);
@@ -196,7 +197,8 @@ impl<W> HoldTable<W> {
         }
     }
 
-    /// Makes sure that a transaction which has no record now never gets one. Returns false if it is just getting one.
+    /// Ends the granted ticket of a transaction, so that the transaction cannot prepare later. A prepared ticket stays.
+    /// Returns false if the ticket is in use, because the transaction may be storing its record now.
     pub fn refuse(&mut self, id: TransactionId) -> bool {
         let own = self.tickets.iter().find(|(_, ticket)| ticket.claim.transaction == Some(id));
         let own = own.map(|(number, ticket)| (*number, ticket.state));

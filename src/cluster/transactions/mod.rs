@@ -17,8 +17,8 @@
 //! - Each step before Commit needs the original hold. A failover, a lost connection or a lease ends a hold.
 //! - A shard without a record ends the hold when it is asked. So it never prepares afterwards.
 //! - A shard tells of a record only when each node that can replace it has this record.
-//! - A committed record stays until all shards have committed. Unless the first coordinator has seen this, it stays for
-//!   [`KEPT_MS`] in any case.
+//! - A committed record stays until all shards have committed. Then the first coordinator lets the shards remove it.
+//!   If this request does not arrive, a shard keeps its record for at least [`KEPT_MS`].
 
 pub mod coordinator;
 pub mod holds;

@@ -89,7 +89,7 @@ impl TransactionRecord {
         &self.stored_form[self.body.clone()]
     }
 
-    /// Returns what the record holds, unless it is committed.
+    /// Returns the claim on the slots of a prepared record, or `None` for a committed record.
     pub fn claim(&self) -> Option<Claim> {
         let RecordHead { id, stage, slots, .. } = &self.head;
         (*stage == Stage::Prepared).then(|| Claim { transaction: Some(*id), slots: slots.clone(), writes: true })

@@ -153,6 +153,7 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         let history = state.slot_history();
         let times = [
             ("cluster_my_primary_since_ms", history.primary_since_ms),
+            ("cluster_my_primary_until_ms", history.primary_until_ms),
             ("cluster_shard_removed_ms", history.shard_removed_ms),
             ("cluster_my_in_shard_since_ms", history.in_shard_since_ms),
             ("cluster_my_shard_created_ms", history.shard_created_ms),

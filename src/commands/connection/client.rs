@@ -64,7 +64,7 @@ pub fn setinfo(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// CLIENT ID
 pub fn id(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    cx.reply.integer(cx.session.handle.id as i64);
+    cx.reply.integer(cx.session.handle.shown_id as i64);
     Ok(())
 }
 

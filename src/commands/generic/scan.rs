@@ -146,7 +146,9 @@ fn scan_with_fingerprint(
     let known_bits = if number >> FINGERPRINT_SHIFT == fingerprint { FINGERPRINT_SHIFT } else { SLOT_BITS };
     let mut cursor = ScanCursor::decode(number % (1 << known_bits));
     let count = cluster.topology_count();
-    let topology = cluster.topology().filter(|_| cluster.is_routed() && !cx.in_exec);
+    let topology = cluster
+        .topology()
+        .filter(|_| cluster.is_routed() && (!cx.in_exec || cx.session.runs_part && !cx.session.in_script));
     let is_served = |slot: SlotId| topology.as_ref().is_none_or(|topology| topology.has_whole_slot(slot));
     if let Some(only) = only.filter(|only| only.number() > cursor.slot) {
         if !is_served(only) {
@@ -171,6 +173,10 @@ fn scan_with_fingerprint(
         next = slot.map(|slot| ScanCursor { slot: slot.number(), position: short(position.unwrap_or(0)) });
     }
     if topology.is_some() && (end == cursor.slot || !is_applied || cluster.topology_count() != count) {
+        // A part of a transaction cannot run again, so the client repeats this step.
+        if cx.in_exec {
+            return if number == 0 { fingerprint << FINGERPRINT_SHIFT } else { number };
+        }
         cx.keyspace.slots.rerun = Some(Rerun::Elsewhere);
     }
     next.map_or(0, |next| next.encode() | if next.position == 0 { 0 } else { fingerprint << FINGERPRINT_SHIFT })

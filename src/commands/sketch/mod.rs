@@ -65,9 +65,10 @@ fn parse_in(text: &[u8], range: RangeInclusive<u64>, errors: [&'static str; 2]) 
     u64::try_from(integer).ok().filter(|integer| range.contains(integer)).ok_or(ReplyError::new(errors[1]))
 }
 
-/// Returns true if the write has succeeded before, in the log or on the primary. No limit may refuse it then.
+/// Returns true if the write has succeeded before: in the log, on the primary, or on copies of its keys. No limit may
+/// refuse it then.
 fn is_final(cx: &Cx<'_>) -> bool {
-    cx.keyspace.is_replay() || cx.session.is_from_primary_or_file()
+    cx.keyspace.is_replay() || cx.session.is_from_primary_or_file() || cx.session.stores_result
 }
 
 fn room<'a>(cx: &Cx<'a>) -> impl Fn(usize) -> bool + use<'a> {

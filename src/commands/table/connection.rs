@@ -65,7 +65,7 @@ pub static ROWS: &[CommandSpec] = &[
         row("capa", -3, NOSCRIPT | LOADING | STALE | ALLOW_BUSY, CONNECTION, client::capa)
             .doc("8.0.0", "Tells the server what the client can handle.", "O(1)")
             .args(&[string("capability").multiple()]),
-        row("getname", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::getname).doc(
+        row("getname", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::getname).spread(Spread::Anywhere).doc(
             "2.6.9",
             "Returns the name of the connection.",
             "O(1)",
@@ -76,7 +76,7 @@ pub static ROWS: &[CommandSpec] = &[
             "O(1)",
         ),
         row("help", 2, LOADING | STALE, CONNECTION, client::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
-        row("id", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::id).doc(
+        row("id", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::id).spread(Spread::Anywhere).doc(
             "5.0.0",
             "Returns the ID of the connection.",
             "O(1)",
@@ -85,6 +85,7 @@ pub static ROWS: &[CommandSpec] = &[
             .doc("8.1.0", "Lets this client use expired keys in import mode.", "O(1)")
             .args(&[one_of("enabled", &[word("on", "ON"), word("off", "OFF")])]),
         row("info", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::info)
+            .spread(Spread::Anywhere)
             .doc("6.2.0", "Describes this connection.", "O(1)")
             .tips(&["nondeterministic_output"]),
         row("kill", -3, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::kill)

@@ -34,7 +34,7 @@ use crate::engine::state::Engine;
 use crate::replication::acks::Dependency;
 use crate::replication::command_failure::CommandFailure;
 use crate::replication::psync::PsyncRequest;
-use crate::resp::{Protocol, ReplyWriter};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
 /// Mode that was set with CLIENT REPLY.
@@ -112,6 +112,8 @@ pub struct Evaluating {
     pub first_write_needs_memory: Option<bool>,
     /// The missing keys that patterns have named.
     pub wanted: BTreeSet<(DbIndex, Vec<u8>)>,
+    /// Set if SCRIPT KILL has ended a script. The request must not begin again.
+    pub kill_error: Option<ReplyError>,
 }
 
 /// A step of `replication::ack_socket` on a primary.
@@ -249,6 +251,10 @@ pub struct Session {
     pub evaluating: Option<Box<Evaluating>>,
     /// True while the steps of a transaction across shards run.
     pub runs_part: bool,
+    /// True while such a step stores a value that the transaction has computed. No limit may refuse it.
+    pub stores_result: bool,
+    /// True if the running script has needed a key of another shard. Its request is then undone.
+    pub has_left_shard: bool,
     /// True if the client has ever published a message.
     pub has_published: bool,
     /// True if a shard session has published a message of which its router does not know yet.
@@ -382,6 +388,8 @@ impl Session {
             turn: None,
             evaluating: None,
             runs_part: false,
+            stores_result: false,
+            has_left_shard: false,
             has_published: false,
             has_unreported_message: false,
             may_overtake: false,

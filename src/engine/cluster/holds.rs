@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::key_slot::SLOT_COUNT;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::transactions::TransactionId;
 use crate::cluster::transactions::holds::{Claim, HeldSlots, HoldTable, TicketNumber, TicketState};
 use crate::engine::Engine;
@@ -19,7 +19,8 @@ use crate::engine::clients::ClientHandle;
 
 #[derive(Default)]
 pub struct Holds {
-    /// The numbers of the transactions that hold or want any slot, all slots, and each listed slot.
+    /// Number of claims of transactions, granted or waiting. `count_of_all_slots` counts the claims on all slots.
+    /// `count_of_slot` counts, for each slot, the claims that list it.
     count: AtomicU32,
     count_of_all_slots: AtomicU32,
     count_of_slot: OnceLock<Box<[AtomicU32]>>,
@@ -49,6 +50,12 @@ impl Holds {
             || self.count_of_all_slots.load(Ordering::SeqCst) > 0
             || self.count_of_slot.get().is_some_and(|counts| is_wanted(counts));
         may_be_busy && self.table.lock().is_busy(claim)
+    }
+
+    /// Returns true if a transaction holds this slot, or waits for it.
+    pub fn is_held(&self, slot: SlotId) -> bool {
+        let claim = Claim { transaction: None, slots: HeldSlots::of([slot]), writes: true };
+        self.has_transactions() && self.is_busy(&claim)
     }
 
     /// See [`HoldTable::refuse`].

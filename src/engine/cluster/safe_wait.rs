@@ -1,8 +1,9 @@
 //! The wait until the records of a shard survive the failure of its primary.
 //!
-//! Each replica with a link must acknowledge them, unless the cluster has found it failed or it lags for a node timeout.
-//! A replica that loses its link must first be withdrawn, so it cannot take over at once. Without any acknowledgement, the
-//! disk is synced. A primary that is cut off loses its permission before such a wait can end.
+//! The wait ends when each connected replica has acknowledged the records. It leaves out a replica that has failed, or
+//! that lags for a node timeout. If a replica loses its link, the wait lasts until the other nodes know that this
+//! replica is not current. If no replica has acknowledged the records, the wait lasts until the log is synced.
+//! A primary that is cut off loses its permission to write before the wait can end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,7 @@ pub struct SafeWait {
 }
 
 impl SafeWait {
-    /// Not each cause for the end of the wait wakes its client.
+    /// Time between two polls. Some events end the wait, but do not wake the client.
     pub const POLL_MS: u64 = 10;
 
     /// Waits for all writes so far.
@@ -34,7 +35,8 @@ impl SafeWait {
         Box::new(SafeWait { reply, offset, term, log_ticket: None, since_ms: None })
     }
 
-    /// Returns false if this node can no longer tell what becomes of the writes.
+    /// Returns true when the writes are safe. Returns false if the term or the role of this node has changed, or if its
+    /// log has failed. Then the writes may be lost.
     pub fn poll(&mut self, worker: &Worker, client: &Arc<ClientHandle>, waker: &Waker) -> Poll<bool> {
         let (engine, now_ms) = (&worker.engine, clock::steady_ms());
         let (stream, replicas) = (&engine.feeds.replication_stream, &engine.replication.replicas);

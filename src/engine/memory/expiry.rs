@@ -206,8 +206,9 @@ fn expire_slot(
     now_ms: u64,
 ) -> u64 {
     let Some((shared_guard, slot)) = thread.lock(engine, id) else { return now_ms };
-    if slot.is_hidden() {
-        // The source of the move may still change the expiry times.
+    // A transaction across shards decides with one time for all its shards which keys have expired.
+    if slot.is_hidden() || engine.cluster.holds.is_held(id) {
+        // The source of a move may still change the expiry times.
         return slot.dbs().map(|(_, db)| db.earliest_expiry_ms()).min().unwrap_or(NO_EXPIRY_MS);
     }
     engine.keyspace.occupied.remove_if_empty(id, &slot);

@@ -19,6 +19,7 @@ use crate::execution::spread::Across;
 use crate::execution::transactions::watched_key_changed;
 use crate::execution::{Cx, Refusal, acl_check, effects, keys};
 use crate::resp::ReplyError;
+use crate::types::features::Feature;
 
 /// Returns the topology if this node may act as the primary of its shard now.
 pub(super) fn require_primary(engine: &Engine) -> Result<Arc<Topology>, Declined> {
@@ -41,6 +42,10 @@ pub(super) fn check_part(cx: &mut Cx<'_>, held: &HeldSlots, part: &Part<'_>) -> 
     for step in &part.steps {
         if step.db >= database_count {
             return Err(Declined::Error(ReplyError::new("ERR A shard lacks a database of this request")));
+        }
+        if step.kind == StepKind::Put && step.words.len() > 1 {
+            // An older replica may lack the type of the value.
+            cx.engine().check_newer_write(Feature::Transactions, cx.session)?;
         }
         let command = command_of(cx.lookup, step)?;
         if let (Some(command), Some(user)) =

@@ -2,11 +2,12 @@
 //! copies of these values. Nobody else sees it. The changed keys, their events and the messages of scripts become steps.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use smallvec::SmallVec;
 
-use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::base::{clock, random};
 use crate::engine::clients::session::Evaluating;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::messages::notify::KeyEvent;
@@ -53,7 +54,7 @@ pub struct Evaluation {
     pub events: Vec<KeyEvent>,
     /// The commands with which scripts have published, each with the number of its call.
     pub messages: Vec<(usize, Vec<Vec<u8>>)>,
-    /// True if one server would refuse a script while its memory is full.
+    /// True if a script needs free memory. Then a shard with full memory refuses its part, as a single server would.
     pub needs_memory: bool,
 }
 
@@ -178,9 +179,11 @@ fn run(
                 || scripts::declares_need_for_memory(cx.worker, command, args)
         });
     }
-    let Evaluating { undeclared, has_failed, messages, wanted, .. } =
+    let Evaluating { undeclared, has_failed, messages, wanted, kill_error, .. } =
         *cx.session.evaluating.take().expect("the caller has set it");
-    if !wanted.is_empty() {
+    if let Some(error) = kill_error {
+        return Err(error.into());
+    } else if !wanted.is_empty() {
         return Err(NotEvaluated::Wanted(wanted));
     } else if let Some((db, key)) = undeclared {
         return Err(NotEvaluated::Undeclared(db, key));
@@ -202,21 +205,22 @@ fn run(
         let has_same_type = entry.map(|entry| entry.value_type() as u8) == old.value_type;
         let is_outline = old.value.is_some_and(|(_, payload)| payload.is_empty());
         events.retain(|it| !(is_outline && has_same_type && it.name == "type_changed" && it.key == old.key));
-        if !(is_outline && entry.is_some_and(|entry| entry.is_string() && entry.value() == PLACEHOLDER)) {
+        if !(is_outline && entry.is_some_and(|entry| entry.is_string() && entry.value() == PLACEHOLDER.as_bytes())) {
             changes.push(Change { key_number, value });
         }
     }
     Ok(Evaluation { replies: Vec::new(), changes, events, messages, needs_memory })
 }
 
-/// Stands for a large value that the commands cannot read.
-const PLACEHOLDER: &[u8] = b"\0a value that stays on its shard";
+/// The value of a copy whose large value stays on its shard, because the commands can only replace it. It is random, so
+/// no real value equals it.
+static PLACEHOLDER: LazyLock<String> = LazyLock::new(|| random::hex_id(16));
 
 fn load(cx: &mut Cx<'_>, fetched: &Fetched<'_>) -> Result<(), ReplyError> {
     let Some((expiry_ms, bytes)) = fetched.value else { return Ok(()) };
     let (expiry_ms, access) = (Some(expiry_ms).filter(|time_ms| *time_ms > 0), cx.keyspace.new_key_lru());
     let entry = if bytes.is_empty() {
-        Entry::new_string(fetched.key, PLACEHOLDER, expiry_ms, StringEncoding::Auto, access)
+        Entry::new_string(fetched.key, PLACEHOLDER.as_bytes(), expiry_ms, StringEncoding::Auto, access)
     } else {
         let mut buffer = PayloadBuffer::with_limits(EncodingLimits::from_config(cx.config()));
         let value = payload::decode(bytes, i64::MAX as u64, &mut buffer).map_err(|_| ReplyError::UnreadableValue)?;

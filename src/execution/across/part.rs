@@ -31,9 +31,11 @@ pub enum StepKind {
     Library,
     /// Runs a command with which an evaluated script has published.
     Publish,
+    /// `key`: records a read of the client, for CLIENT TRACKING.
+    Track,
 }
 
-const KINDS: [(StepKind, &[u8]); 11] = [
+const KINDS: [(StepKind, &[u8]); 12] = [
     (StepKind::Run, b"run"),
     (StepKind::Derived, b"derived"),
     (StepKind::Count, b"count"),
@@ -45,11 +47,12 @@ const KINDS: [(StepKind, &[u8]); 11] = [
     (StepKind::Matching, b"matching"),
     (StepKind::Library, b"library"),
     (StepKind::Publish, b"publish"),
+    (StepKind::Track, b"track"),
 ];
 
 impl StepKind {
     pub fn has_reply(self) -> bool {
-        !matches!(self, StepKind::Count | StepKind::Put | StepKind::Event | StepKind::Publish)
+        !matches!(self, StepKind::Count | StepKind::Put | StepKind::Event | StepKind::Publish | StepKind::Track)
     }
 
     pub fn has_command(self) -> bool {
@@ -158,7 +161,7 @@ mod tests {
             Part::write_head(&mut bytes, &Session::trusted(Arc::new(ClientHandle::placeholder())), true, false);
             let step = |_| {
                 let words = (0..3).map(|_| &b"*1\r\n$"[..rng.below(6) as usize]).collect();
-                Step { kind: KINDS[rng.below(11) as usize].0, db: rng.below(1 << 16) as DbIndex, words }
+                Step { kind: KINDS[rng.below(12) as usize].0, db: rng.below(1 << 16) as DbIndex, words }
             };
             let steps: Vec<Step<'_>> = (0..seed % 5).map(step).collect();
             steps.iter().for_each(|step| step.kind.write(&mut bytes, step.db, &step.words));

@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | Hold | `PART HOLD id switches lease slots`, perhaps with `TXREAD LOOK part` | OK; the replies of the steps |
 //! | Release | `PART RELEASE` | |
-//! | Confirm | `TXREAD CONFIRM part` | the replies of the steps |
-//! | Apply | `TXWRITE APPLY part` | the replies of the steps |
+//! | Confirm | `TXREAD CONFIRM part time` | the replies of the steps |
+//! | Apply | `TXWRITE APPLY part time` | the replies of the steps |
 //! | Prepare | `TXWRITE PREPARE part patience shards` | the stage and the time of the record |
 //! | Ask | `TXREAD ASK id shard` | the same, or null without a record |
 //! | Commit | `TXEND COMMIT id shard time` | the same, and the replies of the steps |
@@ -169,7 +169,14 @@ pub fn answer(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let start = cx.reply.len();
     let outcome = match args[2..] {
-        [b"LOOK" | b"CONFIRM" | b"APPLY", part] => with_hold(cx, part, run_steps_and_propagate),
+        [b"LOOK", part] => with_hold(cx, part, run_steps_and_propagate),
+        [b"CONFIRM" | b"APPLY", part, time] => {
+            let time_ms = number(time)?;
+            if time_ms.abs_diff(cx.keyspace.wall_ms) <= CLOCK_WAIT_MS_MAX {
+                cx.keyspace.set_time(time_ms);
+            }
+            with_hold(cx, part, run_steps_and_propagate)
+        }
         [b"PREPARE", bytes, patience, shards] => {
             with_hold(cx, bytes, |cx, part| prepare(cx, (bytes, part), patience, shards))
         }
@@ -216,7 +223,7 @@ fn run_steps_and_propagate(cx: &mut Cx<'_>, part: &Part<'_>) -> Result<(), Decli
 
 fn prepare(cx: &mut Cx<'_>, (bytes, part): (&[u8], &Part<'_>), patience: &[u8], shards: &[u8]) -> Result<(), Declined> {
     let (engine, shards) = (cx.engine(), decode_shards(shards).ok_or(ReplyError::Syntax)?);
-    // A shard that nobody knows counts as one without a record.
+    // This node must know each shard. A takeover would treat an unknown shard as a shard without a record.
     let topology = require_primary(engine)?;
     if !shards.iter().all(|shard| topology.primary_of_shard(*shard).is_some()) {
         return Err(Declined::Retry);
@@ -267,6 +274,9 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
     }
     let part = Part::decode(record.body()).ok_or(ReplyError::Syntax)?;
     cx.keyspace.pending_effects.set_commit_time(time_ms);
+    // The commit time is the latest time of all records. If it is far from this record, one of the clocks is wrong.
+    let is_plausible = time_ms.abs_diff(record.head.time_ms) <= CLOCK_WAIT_MS_MAX;
+    cx.keyspace.set_time(if is_plausible { time_ms } else { record.head.time_ms });
     records::reserve(cx, 1, record.stored_form().len() + KEPT_REPLY_BYTES_MAX + RECORD_HEAD_BYTES, Purpose::Removal)?;
     let start = cx.reply.len();
     as_user(cx, part.user, |cx| run_steps(cx, &part))?;
@@ -274,7 +284,7 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
     let body = if replies.len() <= KEPT_REPLY_BYTES_MAX { &replies[..] } else { &[] };
     let committed =
         TransactionRecord::new(RecordHead { stage: Stage::Committed, time_ms, ..record.head.clone() }, body);
-    // Without this space, the append takes the last free space. The part has run, so its record must follow.
+    // The part has run, so the log must get the record. If the reservation fails, the append uses the last free space.
     let _ = records::reserve(cx, 1, committed.stored_form().len(), Purpose::Rest);
     let reply = state_reply(Some(&committed), &replies);
     records::store(cx, vec![(id, Some(committed))])?;
@@ -282,7 +292,8 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
     Ok(())
 }
 
-/// A record can appear after its command has chosen its locks.
+/// Fails with [`Declined::Retry`] unless the command has locked all slots of the record. A lock is missing if the
+/// record was stored after [`required_slots`] ran.
 fn require_locks(cx: &Cx<'_>, record: &TransactionRecord) -> Result<(), Declined> {
     let (locked, slots) = (&cx.keyspace.slots, record.head.slots.listed());
     let has_locks = locked.has_all_locked() || !slots.is_empty() && slots.iter().all(|slot| locked.is_locked(*slot));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::cluster::transactions::TransactionId;
-use crate::cluster::transactions::record::TransactionRecord;
+use crate::cluster::transactions::record::{Stage, TransactionRecord};
 use crate::engine::catalog::Catalog;
 use crate::engine::catalog::effects::transaction_effect;
 use crate::engine::propagation::effect::effect_bytes_for_request;
@@ -60,7 +60,12 @@ pub fn follow_primary(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => TransactionRecord::decode(stored).map(|record| (record.head.id, Some(record))),
     };
     let (pairs, []) = args[2..].as_chunks() else { return Err(ReplyError::Syntax) };
-    let changes = pairs.iter().map(change).collect::<Option<_>>().ok_or(ReplyError::Syntax)?;
+    let changes: Vec<RecordChange> = pairs.iter().map(change).collect::<Option<_>>().ok_or(ReplyError::Syntax)?;
+    // A committed record follows the effects of its part. In the log, they get the same time as the other parts.
+    let heads = changes.iter().filter_map(|(_, record)| Some(&record.as_ref()?.head));
+    heads
+        .filter(|head| head.stage == Stage::Committed)
+        .for_each(|head| cx.keyspace.pending_effects.set_commit_time(head.time_ms));
     reserve(cx, pairs.len(), args.iter().map(|argument| argument.len()).sum(), Purpose::Removal)?;
     store(cx, changes)?;
     cx.reply.ok();

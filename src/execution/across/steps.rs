@@ -90,6 +90,7 @@ fn run_step(cx: &mut Cx<'_>, step: &Step<'_>, fetched_bytes: &mut usize) -> Comm
             run_handler(cx, words);
             cx.reply.truncate(start);
         }
+        StepKind::Track => cx.engine().tracking.track_read(cx.session.handle.id, words[0]),
         StepKind::Library => {
             let function = cx.engine().catalog.function(words[0]);
             cx.reply.bulk_or_null(function.as_ref().map(|function| &function.library.code[..]));
@@ -112,7 +113,10 @@ fn put(cx: &mut Cx<'_>, words: &[&[u8]]) {
     cx.command = DEFAULT_NAMES.resolve(args).expect("a command of the table");
     cx.keyspace.expire_if_needed(cx.keyspace.db, words[0]);
     let (start, events) = (cx.reply.len(), std::mem::take(&mut cx.keyspace.notifications.enabled_events));
-    if run_handler(cx, args) && cx.keyspace.pending_effects.refusal().is_none() {
+    cx.session.stores_result = true;
+    let has_failed = run_handler(cx, args);
+    cx.session.stores_result = false;
+    if has_failed && cx.keyspace.pending_effects.refusal().is_none() {
         let reason = cx.reply.bytes_after(start).trim_ascii_end().escape_ascii();
         tracing::error!("A transaction across shards cannot store the key \"{}\": {reason}", words[0].escape_ascii());
     }
@@ -131,10 +135,6 @@ pub(super) fn key_state(cx: &mut Cx<'_>, key: &[u8]) -> Result<Vec<u8>, ReplyErr
 }
 
 fn fetch(cx: &mut Cx<'_>, kind: StepKind, key: &[u8], fetched_bytes: &mut usize) -> CommandResult {
-    let only_reads = cx.session.hold.as_ref().is_some_and(|hold| !hold.claim.writes);
-    if only_reads && cx.session.tracking.as_ref().is_some_and(|tracking| tracking.tracks_reads()) {
-        cx.engine().tracking.track_read(cx.session.handle.id, key);
-    }
     let state = key_state(cx, key)?;
     let found =
         if kind == StepKind::Value && !state.is_empty() { cx.keyspace.read(key) } else { cx.keyspace.peek(key) };

@@ -41,7 +41,7 @@ const SERVE_OTHERS_PERIOD_NS: u64 = 1_000_000;
 /// this flag, which is always false.
 static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
 
-const OTHER_SHARD: ReplyError = ReplyError::new(
+pub(in crate::execution) const OTHER_SHARD: ReplyError = ReplyError::new(
     "ERR Script attempted to access a key of another shard. To put its keys on one shard, use 'cairn cluster keep-together'",
 );
 
@@ -291,7 +291,11 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
                 }
                 cluster_error(command, unserved, &engine.config.load())
             }
-            _ => OTHER_SHARD,
+            _ => {
+                // A part of a transaction across shards is already committed.
+                self.cx.session.has_left_shard = !self.cx.session.runs_part;
+                OTHER_SHARD
+            }
         };
         Err(self.refuse_command(Some(command), error))
     }

@@ -7,6 +7,7 @@ mod find;
 mod run;
 
 pub use busy::busy_refusal;
+pub(super) use context::OTHER_SHARD;
 pub use find::{
     ScriptRef, allows_full_memory, declares_need_for_memory, declares_writes, find, may_write, names_publish,
     script_ref, with_code,

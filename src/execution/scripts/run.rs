@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::context::ScriptContext;
+use super::context::{OTHER_SHARD, ScriptContext};
 use super::find::is_read_only;
 use crate::engine::persistence_state::restriction;
 use crate::engine::propagation::effect::Effect;
@@ -16,7 +16,7 @@ use crate::execution::admission::{check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::replication::copy_check;
 use crate::execution::shared_replies::share_script_reply;
-use crate::execution::undo::undo_if_refused;
+use crate::execution::undo::{undo_if_off_shard, undo_if_refused};
 use crate::execution::{Refusal, effects};
 use crate::resp::{ErrorClass, ReplyError};
 
@@ -108,7 +108,9 @@ pub fn run_script(
     cx.keyspace.changes = changes_before;
     cx.keyspace.pending_effects.skips_replicas = false;
     // A script can catch the error and reply normally. After an undo, the client must get the error instead.
-    if !in_exec
+    if !in_exec && undo_if_off_shard(cx) {
+        return Err(OTHER_SHARD);
+    } else if !in_exec
         && let Some(refusal) = undo_if_refused(cx)
         && matches!(result, ScriptResult::Replied { .. })
     {
@@ -137,6 +139,9 @@ pub fn run_script(
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();
             // Redis names SCRIPT KILL for functions, too.
             let text = format!("ERR Script killed by user with SCRIPT KILL... script: {name}, on {location}{line}.");
+            if let Some(evaluating) = &mut cx.session.evaluating {
+                evaluating.kill_error = Some(ReplyError::AlreadyCounted(text.clone().into()));
+            }
             Err(ReplyError::Text(text.into()))
         }
     }

@@ -85,6 +85,7 @@ impl Connection {
         if is_shown {
             // The alert that closes TLS may have come with a blocked command. Other threads cannot see it there.
             self.set_reading(self.socket.has_buffered_input());
+            self.handle.set_flag(flag::PAUSED, matches!(reason, DelayReason::Pause { .. }));
             self.handle.set_flag(flag::BLOCKED, true);
         }
     }

@@ -20,7 +20,7 @@ const OF_ALL_NODES: [&str; 9] = [
     "cross_shard_takeovers",
     "cross_shard_undecided",
 ];
-const OF_PRIMARIES: [&str; 14] = [
+const OF_PRIMARIES: [&str; 16] = [
     "used_memory",
     "used_memory_rss",
     "used_memory_peak",
@@ -35,6 +35,8 @@ const OF_PRIMARIES: [&str; 14] = [
     "evicted_keys",
     "keyspace_hits",
     "keyspace_misses",
+    "tracking_total_keys",
+    "tracking_total_items",
 ];
 const KEYSPACE: &str = "# Keyspace";
 /// The headings of sections with lines such as `cmdstat_get:calls=1,usec=2`, each with the start of its lines.

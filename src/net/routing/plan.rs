@@ -5,6 +5,7 @@ use smallvec::{SmallVec, smallvec};
 use super::Router;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::number::parse_u64;
+use crate::cluster::Topology;
 use crate::cluster::topology::{NodeIndex, SlotOwner};
 use crate::engine::Session;
 use crate::execution::keys::KeyPositions;
@@ -47,6 +48,12 @@ pub(super) enum NoPlan {
     Refused(ReplyError),
 }
 
+/// Returns the node that continues a SCAN. Any primary can refuse an invalid cursor.
+pub(super) fn node_of_cursor(topology: &Topology, cursor: &[u8]) -> Option<NodeIndex> {
+    let slot = parse_u64(cursor).and_then(|cursor| SlotId::new((cursor % SLOT_COUNT as u64) as u16));
+    slot.map_or(topology.nearest_primary(), |slot| topology.owner_index(slot))
+}
+
 impl Router {
     /// If `may_read_here` is true, this replica can run a read of its shard.
     #[inline]
@@ -78,10 +85,7 @@ impl Router {
                 one(self.common_node(&needs, may_read_here)?)
             }
             (Spread::Watch, _) => self.split(keyspace, session, args, 1..args.len() as u32),
-            (Spread::Cursor, _) => {
-                let slot = parse_u64(args[1]).and_then(|cursor| SlotId::new((cursor % SLOT_COUNT as u64) as u16));
-                one(slot.map_or(topology.nearest_primary(), |slot| topology.owner_index(slot)))
-            }
+            (Spread::Cursor, _) => one(node_of_cursor(topology, args[1])),
             (Spread::AnyShard, _) => one(topology.nearest_primary()),
             (Spread::FirstShard, _) => one(topology.primaries().first().copied()),
             (Spread::Keyspace(_) | Spread::Shards(_), _) if !topology.is_covered() => Err(NoPlan::NoOwner),

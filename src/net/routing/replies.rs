@@ -258,7 +258,13 @@ impl Router {
             if route.take_publication() {
                 self.publisher = Some(route.node_id);
             }
-            if route.read(None, &mut self.messages).is_ready() && route.awaited_count() == 0 {
+            if let Poll::Ready(end) = route.read(None, &mut self.messages)
+                && route.awaited_count() == 0
+            {
+                // A limit that has ended a shard session applies to its client.
+                if end == Err(ChannelEnd::Killed) {
+                    client.session.handle.kill();
+                }
                 let route = self.routes[node].take().expect("it was just read");
                 self.forget_route(client.session, *route);
                 // A client that listens needs the next session at once.

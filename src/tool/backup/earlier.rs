@@ -92,7 +92,7 @@ pub(super) fn copy(
     for (shard, ShardCopy { mut part, used, was_primary, has_index_gap, is_uncertain }) in shards.iter().zip(copies) {
         if !was_primary {
             println!(
-                "{} may have been a replica at this time. If it lagged or was down then, it lacks the last writes.",
+                "{} may have been a replica at this time. If it lagged or was down then, it lacks the last writes, and its parts of the last transactions.",
                 part.node
             );
             status = ToolStatus::Incomplete;
@@ -130,14 +130,15 @@ fn read_shards(server: &str, credentials: &Credentials) -> Result<Vec<Shard>, To
     }))
 }
 
-/// For a replica, `primary_since_ms` is the highest time. Outside a cluster, a server records no times.
+/// For a primary, `primary_until_ms` is the highest time. Outside a cluster, a server records no times.
 fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> Result<SlotHistory, ToolError> {
     let mut client = Client::connect(address, credentials)?;
     let is_primary = Client::field(&client.text(&["INFO", "replication"])?, "role") == "master";
     let info = if is_cluster { client.text(&["CLUSTER", "INFO"])? } else { String::new() };
     let time_ms = |name| Client::field(&info, name).parse().unwrap_or(0);
     Ok(SlotHistory {
-        primary_since_ms: if is_primary { time_ms("cluster_my_primary_since_ms") } else { u64::MAX },
+        primary_since_ms: time_ms("cluster_my_primary_since_ms"),
+        primary_until_ms: if is_primary { u64::MAX } else { time_ms("cluster_my_primary_until_ms") },
         shard_removed_ms: time_ms("cluster_shard_removed_ms"),
         in_shard_since_ms: time_ms("cluster_my_in_shard_since_ms"),
         shard_created_ms: time_ms("cluster_my_shard_created_ms"),
@@ -145,10 +146,19 @@ fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> R
 }
 
 impl Request<'_> {
-    /// Uses the first node that has the history. A full sync erases the history of a node.
+    fn was_primary(&self, history: &SlotHistory) -> bool {
+        (history.primary_since_ms..history.primary_until_ms).contains(&self.moment_ms)
+    }
+
+    /// Uses the first node that has the history, and prefers the primary of that moment. A full sync erases the history of
+    /// a node.
     fn copy_shard(&self, shard: &Shard) -> Result<ShardCopy, ToolError> {
         let (name, mut reasons) = (part_name(shard.slots.iter().next().expect("a shard has slots")), Vec::new());
-        for (address, history) in &shard.nodes {
+        let mut nodes = Vec::from_iter(&shard.nodes);
+        // A primary that has failed learns only later that it was replaced.
+        let rank = |history: &SlotHistory| self.was_primary(history).then_some(history.primary_since_ms);
+        nodes.sort_by_key(|(_, history)| std::cmp::Reverse(history.as_ref().ok().and_then(rank)));
+        for (address, history) in nodes {
             let history = match history {
                 Ok(history) if self.had_cluster && history.in_shard_since_ms > self.moment_ms => {
                     let time = timestamp::format(history.in_shard_since_ms);
@@ -161,7 +171,7 @@ impl Request<'_> {
                     continue;
                 }
             };
-            let was_primary = history.primary_since_ms <= self.moment_ms;
+            let was_primary = self.was_primary(history);
             let download = self.downloader.begin(address, Some(self.moment_ms));
             match download.and_then(|download| download.store(name.clone(), SlotSet::all())) {
                 Ok((part, used)) => {

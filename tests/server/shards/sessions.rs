@@ -163,6 +163,16 @@ fn the_limits_of_a_client_count_its_requests_and_merged_replies() {
 }
 
 #[test]
+fn a_client_is_evicted_with_its_session_on_a_shard() {
+    let nodes = start_shards("ggg", &[]);
+    let mut watcher = nodes[0].standalone();
+    let keys = (0..5000).map(|number| format!("{{a}}{number}"));
+    assert_eq!(watcher.command(&["WATCH".to_owned()].into_iter().chain(keys).collect::<Vec<_>>()), Reply::ok());
+    check(&mut nodes[2].server.client(), "CONFIG SET maxmemory-clients 200000 => +OK");
+    assert_eq!(watcher.read_until_closed(), b"");
+}
+
+#[test]
 fn tracking_ends_on_all_shards() {
     let nodes = start_shards("ggg", &[]);
     let mut client = nodes[0].standalone();

@@ -136,6 +136,26 @@ fn scripts_use_their_declared_keys_and_the_rights_of_their_user() {
 }
 
 #[test]
+fn a_script_of_one_shard_that_needs_another_one_changes_nothing() {
+    let nodes = start_shards("ggg", &[]);
+    check(
+        &mut nodes[1].standalone(),
+        r#"
+        MSET a 1 {a}other 1
+        EVAL "redis.call('incr', KEYS[1]) redis.call('set', '{a}new', 1) return redis.call('get', 'b')" 1 a => contains "keep-together"
+        EVAL "redis.pcall('get', 'b') return redis.call('del', KEYS[1])" 1 a => contains "keep-together"
+        EVAL "redis.pcall('get', 'b') return redis.call('get', KEYS[1])" 1 a => "1"
+        MULTI
+        INCR {a}other
+        EVAL "redis.call('incr', KEYS[1]) return redis.call('get', 'b')" 1 a
+        EXEC                            => contains "keep-together"
+        MGET a {a}other {a}new          => ["1" "1" nil]
+        EVAL "return redis.call('incr', '{a}other')" 1 a => :2
+        "#,
+    );
+}
+
+#[test]
 fn blocked_clients_take_each_element_once_in_their_order() {
     let nodes = start_shards("gggg", &[]);
     let (mut producer, mut workers) = (nodes[0].standalone(), [1, 2, 3, 3].map(|at| nodes[at].standalone()));
@@ -194,7 +214,10 @@ fn tracking_and_statistics_include_them() {
     check(&mut cache, "CLIENT TRACKING ON\nMGET a b => [nil nil]");
     check(&mut writer, "MSET a 1 c 1\nMSET job:1 1 job:2 1 job:3 1 job:4 1");
     assert_eq!(cache.reply().items(), [Reply::bulk("invalidate"), Reply::Array(vec![Reply::bulk("a")])]);
-    assert_eq!(writer.info("stats", "cross_shard_transactions"), "3");
+    check(&mut cache, "EVAL \"return redis.call('get', KEYS[2])\" 2 a c => \"1\"");
+    check(&mut writer, "SET c 2");
+    assert_eq!(cache.reply().items(), [Reply::bulk("invalidate"), Reply::Array(vec![Reply::bulk("c")])]);
+    assert_eq!(writer.info("stats", "cross_shard_transactions"), "4");
     assert!(writer.run("INFO stats").text().contains(":db=0,prefix=job:,transactions=1"));
 }
 
@@ -312,6 +335,113 @@ fn a_pause_of_writes_delays_no_read() {
     let (mut writer, mut reader) = (nodes[0].standalone(), nodes[1].standalone());
     writer.send(&b"MSET a 1 b 1 c 1\r\n".repeat(200));
     assert_eq!(writer.reply(), Reply::ok());
-    check(&mut reader, "CLIENT PAUSE 600000 WRITE\nGET a => \"1\"\nMGET b c => [\"1\" \"1\"]\nCLIENT UNPAUSE");
+    check(&mut reader, "CLIENT PAUSE 600000 WRITE\nGET a => \"1\"\nMGET b c => [\"1\" \"1\"]");
+    let mut late_writer = nodes[0].standalone();
+    late_writer.send_line("SET c 1");
+    wait_until("a paused client counts as blocked", || reader.info("clients", "blocked_clients") != "0");
+    check(&mut reader, "CLIENT UNPAUSE");
     (1..200).for_each(|_| assert_eq!(writer.reply(), Reply::ok()));
+}
+
+#[test]
+fn a_transaction_can_begin_with_commands_for_all_keys() {
+    let nodes = start_shards("ggg", &[]);
+    let mut client = nodes[0].standalone();
+    let id = client.id();
+    check(
+        &mut client,
+        &format!(
+            r#"
+            MSET a 1 b 1 c 1
+            MULTI
+            DBSIZE
+            RENAME a b
+            EXEC                            => [:3 +OK]
+            MULTI
+            INCR b
+            FLUSHDB
+            SETNX b 5
+            RENAME b a
+            DBSIZE
+            CLIENT ID
+            EXEC                            => [:2 +OK :1 +OK :1 :{id}]
+            MULTI
+            SET b 6
+            SCAN 0 COUNT 100
+            GET a
+            EXEC                            => [+OK ["5461" ["b"]] "5"]
+            MULTI
+            RENAME a c
+            DBSIZE
+            RENAME c a
+            EXEC                            => contains "CROSSSLOT"
+            "#
+        ),
+    );
+}
+
+#[test]
+fn a_large_value_that_is_replaced_can_still_be_read_and_a_refused_read_takes_no_entry() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, value) = (nodes[0].standalone(), "v".repeat(5000));
+    assert_eq!(client.command(&["MSET", "w1", &value, "w2", &value]), Reply::ok());
+    check(&mut client, "RPUSH c 1 2\nSORT c GET w* STORE w1 => :2");
+    assert_eq!(client.run("LINDEX w1 0").text(), value);
+    check(
+        &mut client,
+        r#"
+        XGROUP CREATE a g 0 MKSTREAM
+        XGROUP CREATE b g 0 MKSTREAM
+        XADD a 1-1 f v
+        XREADGROUP GROUP g me STREAMS a b > + => contains "ERR"
+        XPENDING a g                    => [:0 _ _ _]
+        "#,
+    );
+}
+
+#[test]
+fn a_large_filter_changes_its_shard_although_the_memory_is_nearly_full() {
+    let nodes = start_shards("ggg", &[]);
+    let (mut client, mut target) = (nodes[1].standalone(), nodes[0].server.client());
+    let used_bytes: u64 = target.info("memory", "used_memory").parse().unwrap();
+    check(&mut target, &format!("CONFIG SET maxmemory {}", used_bytes + (15 << 20)));
+    check(&mut client, "BF.RESERVE a 0.001 15000000\nBF.ADD a item\nRENAME a b => +OK\nBF.EXISTS b item => :1");
+}
+
+#[test]
+fn keys_with_the_same_expiry_expire_together() {
+    let nodes = start_shards("ggg", &[]);
+    let mut client = nodes[0].standalone();
+    for _ in 0..100 {
+        check(&mut client, "MULTI\nSET a 1 PX 20\nSET b 1 PX 20\nEXEC");
+        let mut reads = std::iter::repeat_with(|| client.run("MGET a b"));
+        assert_eq!(
+            reads.find(|values| values.items().contains(&Reply::Null)).unwrap().items(),
+            [Reply::Null, Reply::Null]
+        );
+    }
+}
+
+#[test]
+fn a_killed_script_does_not_begin_again() {
+    let nodes = start_shards("ggg", &["--busy-reply-threshold", "1000"]);
+    let (mut client, mut reader) = (nodes[0].standalone(), nodes[1].standalone());
+    client.send_line("EVAL \"while true do end\" 2 a c");
+    wait_until("the script is busy", || {
+        reader.run("GET a");
+        nodes[0].run("SCRIPT KILL") == Reply::ok()
+    });
+    assert!(client.reply().error().contains("Script killed by user"));
+}
+
+#[test]
+fn a_request_waits_for_a_shard_that_starts_late() {
+    let mut nodes = start_shards("ggg", &["--cluster-node-timeout", "30000"]);
+    nodes.iter_mut().for_each(|node| node.server.kill());
+    nodes[..2].iter_mut().for_each(Node::restart);
+    let mut client = nodes[0].standalone();
+    client.send_line("MSET a 1 b 1");
+    client.expect_no_reply(Duration::from_millis(2500));
+    nodes[2].restart();
+    assert_eq!(client.reply(), Reply::ok());
 }

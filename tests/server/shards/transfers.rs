@@ -167,9 +167,12 @@ fn moves_handovers_and_backups_close_no_connection() {
             cairn(&["cluster", "rebalance", &nodes[0].address()]).expect(0, "");
             for replica in &nodes[3..] {
                 wait_for_replicas(nodes);
+                let moment = moment();
+                wait_for_transfers();
                 check(&mut replica.server.client(), "CLUSTER FAILOVER => +OK");
                 wait_until("the replica takes over", || replica.is_primary());
                 wait_for_transfers();
+                check_backup(replica, &["--at", &moment]);
             }
         });
     assert_eq!(lost_count, 0);

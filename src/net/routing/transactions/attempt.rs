@@ -5,6 +5,7 @@ use std::task::Poll;
 use smallvec::SmallVec;
 
 use super::plan::Plan;
+use crate::base::number::DecimalText;
 use crate::base::{clock, random};
 use crate::cluster::NodeId;
 use crate::cluster::transactions::TransactionId;
@@ -44,6 +45,8 @@ pub(super) struct Attempt {
     lease_ms: u64,
     /// The steady time of the first Prepare.
     pub prepared_ms: u64,
+    /// The Unix time at which all slots were held. It decides which keys have expired for Confirm and Apply.
+    pub time_ms: u64,
 }
 
 impl Attempt {
@@ -63,6 +66,7 @@ impl Attempt {
             is_exec,
             lease_ms,
             prepared_ms: 0,
+            time_ms: 0,
         }
     }
 
@@ -198,9 +202,10 @@ impl Router {
             self.note_write(client, node);
         }
         let (route, session) = (self.prepare_route(client, node), &*client.session);
-        let part = |needs_memory| attempt.part(session, &[&share.puts.bytes, &share.steps.bytes], needs_memory);
+        let (before, after) = share.steps.bytes.split_at(share.puts_at);
+        let part = |needs_memory| attempt.part(session, &[before, &share.puts.bytes, after], needs_memory);
         let write: &[u8] = if share.only_removes { b"TXREMOVE" } else { b"TXWRITE" };
-        let lease = attempt.lease_ms.to_string();
+        let [lease, time] = [attempt.lease_ms, attempt.time_ms].map(|number| DecimalText::new(number as i64));
         match message {
             Message::Hold { may_wait } => {
                 let (name, mode): (&[&[u8]], _) = match share.may_write {
@@ -221,8 +226,12 @@ impl Router {
                 }
             }
             Message::Release => route.push_command(&[b"CLUSTER", b"PART", b"RELEASE"], expected),
-            Message::Confirm => route.push_command(&[b"CLUSTER", b"TXREAD", b"CONFIRM", &part(false)], expected),
-            Message::Apply => route.push_command(&[b"CLUSTER", write, b"APPLY", &part(plan.needs_memory)], expected),
+            Message::Confirm => {
+                route.push_command(&[b"CLUSTER", b"TXREAD", b"CONFIRM", &part(false), time.as_bytes()], expected)
+            }
+            Message::Apply => {
+                route.push_command(&[b"CLUSTER", write, b"APPLY", &part(plan.needs_memory), time.as_bytes()], expected)
+            }
             Message::Prepare => {
                 let shards = encode_shards(plan.shares.iter().filter(|share| share.writes).map(|share| share.shard_id));
                 route.push_command(

@@ -22,7 +22,10 @@ impl Planner<'_> {
     /// Returns false if the call is malformed, so that the evaluation must find its error.
     pub(super) fn plan_looks(&mut self, call: &Call<'_>, keys: &Keys<'_>) -> Result<bool, NoPlan> {
         let (across, args, ids) = (call.command.spec.across, &call.args, stream_ids(call, keys));
+        // The probe accepts the bounds of ranges, which a read for a group refuses.
+        let is_bound = |id: &&[u8]| *id != b">" && !id.first().is_some_and(u8::is_ascii_digit);
         if keys.is_empty()
+            || call.command.has(WRITE) && ids.is_some_and(|ids| ids.iter().any(is_bound))
             || deadline_of(call).is_err()
             || across == Across::Streams && ids.is_none()
             || across == Across::ListMove && sides(call).is_none()
@@ -186,7 +189,10 @@ impl Plan {
         for Look { key, at: ReplyAt(share, number), .. } in &self.libraries {
             client.executor.borrow_library(key, items[*share].get(*number).and_then(|code| raw_reply::text(code)))?;
         }
-        let fetched = self.looks.iter().map(|look| fetched(look.db, &look.key, items[look.at.0].get(look.at.1)?));
+        let fetched = self.looks.iter().map(|Look { db, key, at }| match self.is_flushed(*db) {
+            true => Some(Fetched { db: *db, key, value: None, value_type: None }),
+            false => fetched(*db, key, items[at.0].get(at.1)?),
+        });
         let fetched: Vec<_> = fetched.collect::<Option<_>>().ok_or(ReplyError::UnreadableValue)?;
         let evaluation = client.executor.evaluate(client.session, &fetched, &evaluated)?;
         self.shares.iter_mut().for_each(|share| share.looks.replies = Vec::new());

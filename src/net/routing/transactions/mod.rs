@@ -45,10 +45,8 @@ use crate::store::DbIndex;
 const LEASE_MS: std::ops::RangeInclusive<u64> = 400..=60_000;
 /// Number of attempts that may find further keys. A script finds one in each, and only in the slots of its declared keys.
 const DISCOVERIES_MAX: usize = 32;
-/// A read of streams for a group looks again after this time, because not each change of a group causes a signal.
-const GROUP_RETRY_MS: u64 = 1000;
-/// Time for which a node may stay unknown, because its first heartbeat is on its way.
-const UNKNOWN_NODE_MS: u64 = 1000;
+/// Time after which a blocked XREADGROUP tries again. Some changes of a consumer group cause no signal.
+const GROUP_RETRY_MS: u64 = 250;
 
 /// What earlier attempts have learned.
 #[derive(Default)]
@@ -60,8 +58,6 @@ struct Lessons {
     /// The keys that scripts or patterns have needed, and the number of attempts that have found them.
     undeclared: BTreeSet<(DbIndex, Vec<u8>)>,
     discoveries: usize,
-    /// False if the request has waited long enough for a node to announce what it can do.
-    is_patient: bool,
 }
 
 impl Lessons {
@@ -74,7 +70,7 @@ impl Lessons {
 enum Stage {
     #[default]
     Ready,
-    /// The next attempt begins after the pause of the router's stall.
+    /// The next attempt begins at the retry time in `Router::stall`.
     Paused,
     Running(Box<Attempt>),
     Waiting(Signals),
@@ -87,7 +83,8 @@ pub(super) struct Transaction {
     lease_ms: u64,
     /// Set for a command that blocks. The inner `None` means no deadline.
     deadline_ms: Option<Option<u64>>,
-    /// For a command that only looks at its keys, the replies to these looks before its first wait, and the last ones.
+    /// The replies to the looks of a [`PlanKind::States`] plan, from the attempt before the first wait for data.
+    /// `last_seen` has these replies from the latest attempt.
     first_seen: Vec<Vec<u8>>,
     last_seen: Vec<Vec<u8>>,
     /// The error with which the choice has ended the attempt.
@@ -207,8 +204,12 @@ impl Router {
                         return Ok(true);
                     }
                     Poll::Pending if transaction.deadline_ms.flatten().is_some_and(|it| it <= clock::steady_ms()) => {
-                        reply.null_array();
-                        return Ok(true);
+                        if signals.retry_ms.is_none() {
+                            reply.null_array();
+                            return Ok(true);
+                        }
+                        // A signal may be missing, so the last attempt decides.
+                        Stage::Ready
                     }
                     Poll::Pending => {
                         transaction.stage = Stage::Waiting(signals);
@@ -219,7 +220,7 @@ impl Router {
         }
     }
 
-    /// Otherwise keeps the router stalled.
+    /// Returns true if the pause before the next retry is over. If it is not over, marks the router as stalled.
     fn is_pause_over(&mut self) -> bool {
         let is_over = self.stall.is_none_or(|stall| stall.retry_ms <= clock::steady_ms());
         if !is_over {
@@ -242,14 +243,15 @@ impl Router {
             reply.null_array();
             return Poll::Ready(None);
         }
-        transaction.lessons.is_patient = self.stall.is_none_or(|it| clock::steady_ms() < it.since_ms + UNKNOWN_NODE_MS);
         let planned = request.with_calls(client, |client, calls| {
             if let ([call], false, None) = (calls, request.is_exec(), transaction.deadline_ms) {
                 transaction.deadline_ms = choice::deadline_of(call).ok().flatten();
             }
             calls.iter().try_for_each(|call| check_script_rights(client.session, call)).map_err(NoPlan::Refused)?;
             let (worker, topology, lessons) = (&client.executor.worker, &*self.topology, &transaction.lessons);
-            Planner { worker, topology, lessons, plan: Plan::default() }.plan(calls, request.is_exec(), &self.watches)
+            let tracks_reads = client.session.tracking.as_ref().is_some_and(|tracking| tracking.tracks_reads());
+            let planner = Planner { worker, topology, lessons, tracks_reads, plan: Plan::default() };
+            planner.plan(calls, request.is_exec(), &self.watches)
         });
         let plan = match planned {
             Ok(plan) => plan,
@@ -295,7 +297,11 @@ impl Router {
                 Then::Answers | Then::AnswersAgain => {}
                 Then::End(outcome) => return Ok(Poll::Ready(outcome)),
                 Then::Choice => {
+                    let began_ms = clock::steady_ms();
                     let is_chosen = choose(client, transaction, request, &mut attempt.plan);
+                    // If the evaluation was too slow for this lease, the next attempt has enough time.
+                    let needed_ms = (clock::steady_ms() - began_ms).min(*LEASE_MS.end());
+                    (transaction.lease_ms, attempt.time_ms) = (transaction.lease_ms.max(needed_ms), clock::unix_ms());
                     let (order, shares) = (&attempt.order, &attempt.plan.shares);
                     attempt.round = Some(match is_chosen && !(request.is_exec() && client.session.has_lost_watch) {
                         true => attempt.coordinator.write(|number| shares[order[number]].writes),

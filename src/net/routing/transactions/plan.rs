@@ -20,10 +20,10 @@ use crate::execution::delays::may_write;
 use crate::execution::keys::{self, KeyFlags};
 use crate::execution::registry::Command;
 use crate::execution::scripts::{self, ScriptRef};
-use crate::execution::spec::{DENYOOM, NAMES_FUNCTION, READONLY, REMOVES, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use crate::execution::spec::{DENYOOM, Databases, NAMES_FUNCTION, READONLY, REMOVES, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::execution::spread::{Across, KeyGroups, Merge, Spread};
 use crate::net::routing::merge::{self, Answer};
-use crate::net::routing::plan::NoPlan;
+use crate::net::routing::plan::{NoPlan, node_of_cursor};
 use crate::resp::{Protocol, ReplyError, ReplyWriter, raw_reply};
 use crate::store::DbIndex;
 
@@ -81,8 +81,9 @@ pub(super) struct Share {
     pub only_removes: bool,
     /// These steps run as soon as the shard has its hold.
     pub looks: Steps,
-    /// The results of the evaluation. They come before `steps`.
+    /// The results of the evaluation. They run at the offset `puts_at` in `steps`.
     pub puts: Steps,
+    pub puts_at: usize,
     pub steps: Steps,
 }
 
@@ -137,6 +138,10 @@ pub(super) struct Plan {
     pub places: Vec<usize>,
     /// The functions that this node lacks.
     pub libraries: Vec<Look>,
+    /// The number of the last call that uses all keys and comes before the evaluated calls.
+    pub last_whole_call: Option<usize>,
+    /// The databases that such calls flush. `None` means all.
+    pub flushed: Vec<Option<DbIndex>>,
 }
 
 /// What the looks of a plan bring.
@@ -154,6 +159,8 @@ pub(super) struct Planner<'p> {
     pub worker: &'p Worker,
     pub topology: &'p Topology,
     pub lessons: &'p Lessons,
+    /// True if the client caches the keys that this request reads.
+    pub tracks_reads: bool,
     pub plan: Plan,
 }
 
@@ -189,10 +196,13 @@ impl Planner<'_> {
         let evaluated =
             || calls.iter().zip(&keys).zip(&is_evaluated).filter(|(_, is_evaluated)| **is_evaluated).map(|it| it.0);
         self.plan_fetches(evaluated())?;
-        for ((call, keys), is_evaluated) in calls.iter().zip(&keys).zip(&is_evaluated) {
+        for (number, ((call, keys), is_evaluated)) in calls.iter().zip(&keys).zip(&is_evaluated).enumerate() {
             self.plan.places.extend(is_evaluated.then_some(self.plan.shares[self.plan.home].steps.bytes.len()));
             let source = if *is_evaluated { Source::Open } else { self.plan_steps(call, keys)? };
             self.plan.sources.push(source);
+            if self.plan.last_whole_call == Some(number) {
+                self.plan.shares.iter_mut().for_each(|share| share.puts_at = share.steps.bytes.len());
+            }
         }
         Ok(self.plan)
     }
@@ -203,8 +213,8 @@ impl Planner<'_> {
             return Ok(known);
         } else if node.is_failed || shares.iter().any(|share| share.shard_id == node.shard_id) {
             return Err(NoPlan::NoOwner);
-        } else if !node.has_shard_sessions {
-            return Err(if self.lessons.is_patient { NoPlan::NoOwner } else { NoPlan::Refused(OTHER_PRODUCT) });
+        } else if !node.has_shard_sessions.ok_or(NoPlan::NoOwner)? {
+            return Err(NoPlan::Refused(OTHER_PRODUCT));
         }
         shares.push(Share {
             node_id: node.id,
@@ -216,6 +226,7 @@ impl Planner<'_> {
             only_removes: true,
             looks: Steps::default(),
             puts: Steps::default(),
+            puts_at: 0,
             steps: Steps::default(),
         });
         Ok(shares.len() - 1)
@@ -243,6 +254,10 @@ impl Planner<'_> {
             if (is_about_all_keys(command) || !has_patterns && command.needs_all_slots(&call.args))
                 && !copied.is_empty()
             {
+                self.plan.add_whole_call(number, call).map_err(NoPlan::Refused)?;
+                copied.retain(|(db, _)| !self.plan.is_flushed(*db));
+            } else if is_evaluated[number] && self.plan.last_whole_call.is_some() {
+                // The call with all keys would miss the results of this call.
                 return Err(NoPlan::Refused(Refusal::CrossShard.into()));
             } else if is_evaluated[number] {
                 copied.extend(keys.iter().map(|(db, key, _)| (*db, *key)));
@@ -279,7 +294,10 @@ impl Planner<'_> {
         calls: impl Iterator<Item = (&'r Call<'c>, &'r Keys<'c>)>,
     ) -> Result<(), NoPlan> {
         let (mut uses, mut has_script) = (BTreeMap::<_, (bool, bool)>::new(), false);
+        // A script or a pattern can read a key that another command only replaces.
+        let (mut may_read_any, database_count) = (false, self.worker.engine.keyspace.database_count());
         for (call, keys) in calls {
+            may_read_any |= call.command.has(RUNS_SCRIPT) || call.command.needs_all_slots(&call.args);
             let writes = may_write(self.worker, call.command, &call.args)
                 || call.command.has(RUNS_SCRIPT) && !call.command.has(READONLY);
             has_script |= writes && call.command.has(RUNS_SCRIPT);
@@ -288,7 +306,11 @@ impl Planner<'_> {
                 let at = ReplyAt(home, self.plan.shares[home].looks.push(StepKind::Library, call.db, &call.args[1..2]));
                 self.plan.libraries.push(Look { db: call.db, key: call.args[1].to_vec(), at });
             }
-            for (db, key, flags) in keys.iter().filter(|(db, ..)| *db < self.worker.engine.keyspace.database_count()) {
+            for (db, key, flags) in keys.iter().filter(|(db, ..)| *db < database_count) {
+                if self.tracks_reads && call.command.has(READONLY | RUNS_SCRIPT) {
+                    let share = self.share_of_key(*db, key)?;
+                    self.plan.shares[share].looks.push(StepKind::Track, *db, &[key]);
+                }
                 let (is_read, is_written) = uses.entry((*db, *key)).or_default();
                 // SET with GET and similar commands can read a key that they replace.
                 *is_read |= flags & keys::OW == 0 || keys.len() == 1;
@@ -301,6 +323,7 @@ impl Planner<'_> {
             *known = (true, known.1 || has_script);
         }
         for ((db, key), (is_read, is_written)) in uses {
+            let is_read = (is_read || may_read_any) && !self.plan.is_flushed(db);
             let share = self.look(if is_read { StepKind::Value } else { StepKind::Outline }, db, key)?;
             self.plan.shares[share].may_write |= is_written;
         }
@@ -346,7 +369,10 @@ impl Planner<'_> {
                 ))
             }
             (Spread::Keyspace(_) | Spread::Shards(_), _) => Err(NoPlan::NoOwner),
-            (Spread::Cursor, _) => Err(NoPlan::Refused(Refusal::CrossShard.into())),
+            (Spread::Cursor, _) => {
+                let share = self.share_of_node(node_of_cursor(self.topology, args[1]).ok_or(NoPlan::NoOwner)?)?;
+                Ok(Source::Step(self.run(share, call, args)))
+            }
             _ => {
                 let share = keys.iter().try_fold(home, |_, (db, key, _)| self.share_of_key(*db, key))?;
                 Ok(Source::Step(self.run(share, call, args)))
@@ -383,7 +409,7 @@ impl Planner<'_> {
 }
 
 fn is_about_all_keys(command: &Command) -> bool {
-    matches!(command.spread, Spread::Keyspace(_) | Spread::Shards(_)) && command.has(WRITE | READONLY)
+    matches!(command.spread, Spread::Keyspace(_) | Spread::Shards(_) | Spread::Cursor) && command.has(WRITE | READONLY)
 }
 
 /// Returns the ids of a well-formed read of several streams.
@@ -392,7 +418,8 @@ pub(super) fn stream_ids<'c, 'a>(call: &'c Call<'a>, keys: &Keys<'_>) -> Option<
     (keys.len() > 1 && call.args[start - 1].eq_ignore_ascii_case(b"STREAMS")).then(|| &call.args[start + keys.len()..])
 }
 
-/// A read for a group could fail on one shard after it has taken entries on another.
+/// Returns the ids of an XREAD of several streams, which each shard can run separately. Returns `None` for XREADGROUP,
+/// because it could fail on one shard after it has taken entries on another.
 fn only_reads_streams<'c, 'a>(call: &'c Call<'a>, keys: &Keys<'_>) -> Option<&'c [&'a [u8]]> {
     stream_ids(call, keys).filter(|_| !call.command.has(WRITE))
 }
@@ -409,6 +436,25 @@ pub(super) fn items_of(shares: &[Share], steps: fn(&Share) -> &Steps) -> Vec<Vec
 }
 
 impl Plan {
+    /// Notes a call that uses all keys before an evaluated call. Only a read or a well-formed flush can come there.
+    fn add_whole_call(&mut self, number: usize, Call { db, command, args }: &Call<'_>) -> Result<(), ReplyError> {
+        let is_mode = |word: &&[u8]| word.eq_ignore_ascii_case(b"SYNC") || word.eq_ignore_ascii_case(b"ASYNC");
+        let is_flush = command.has(WRITE) && args.len() <= 2 && args[1..].iter().all(is_mode);
+        match (command.spread, command.spec.databases) {
+            (Spread::Keyspace(_) | Spread::Cursor, _) if command.has(READONLY) => {}
+            (Spread::Keyspace(_), Databases::All) if is_flush => self.flushed.push(None),
+            (Spread::Keyspace(_), Databases::Selected) if is_flush => self.flushed.push(Some(*db)),
+            _ => return Err(Refusal::CrossShard.into()),
+        }
+        self.last_whole_call.get_or_insert(number);
+        Ok(())
+    }
+
+    /// Returns true if the evaluated calls find this database empty.
+    pub fn is_flushed(&self, db: DbIndex) -> bool {
+        self.flushed.iter().any(|flushed| flushed.is_none_or(|flushed| flushed == db))
+    }
+
     /// Adds a step for each stream of a call. `shares` and `ids` have an item for each key.
     pub fn read_streams(&mut self, call: &Call<'_>, shares: &[usize], ids: &[&[u8]]) -> Source {
         let (options, keys) = call.args.split_at(call.args.len() - 2 * ids.len());
