@@ -235,7 +235,7 @@ mod tests {
         let cairn =
             "capa psync2 capa cairn-slot-copy version 9.0.0 capa cairn-json capa cairn-search capa cairn-sketches";
         let of_redis_7 = "redis8-data lua-server msetex redis8-commands";
-        let of_writes = "path-writes index-versions deep-values own-writes newest-commands";
+        let of_writes = "path-writes index-versions deep-values own-writes newest-commands transactions";
         // The formats are `ValkeyRdb` and `ShortLengths`.
         for (words, probe, missing, formats) in [
             ("capa eof", not_run, String::new(), [false, true]),

@@ -9,8 +9,8 @@ use crate::support::{
     DataDirectory, Node, Program, Protocol, Random, Reply, Server, SetOnDrop, check, seed_from_environment, wait_until,
 };
 
-/// These differ with several shards, or show which node runs them.
-const LEFT_OUT: [&str; 4] = ["SCAN", "CLIENT", "OBJECT", "RANDOMKEY"];
+/// These differ with several shards, show which node runs them, or show an encoding, which a move can change.
+const LEFT_OUT: [&str; 5] = ["SCAN", "CLIENT", "OBJECT", "DUMP", "RANDOMKEY"];
 
 /// Moves two ranges from shard to shard. A flush makes a move fail.
 fn move_slots(nodes: &[Node], count: &AtomicUsize, is_over: &AtomicBool) {

@@ -112,6 +112,7 @@ const NOT_COMPARED: &[(&str, &str)] = &[
     ("bf.reserve", "fails for an existing key"),
     ("cf.reserve", "fails for an existing key"),
     ("cms.initbyprob", "fails for an existing key"),
+    ("cluster|txsignal", "only other shards send it"),
     ("sketch._load", "only logs and moves have it"),
     ("ft.add", "finds keys as HSET does"),
     ("ft.del", "removes its key"),
