@@ -13,7 +13,7 @@ use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
 use super::request::Request;
-use super::spec::{ALL_SLOTS, KEEPS_KEYS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, Spread, USES_HOLD, WRITE};
+use super::spec::{ALL_SLOTS, KEEPS_KEYS, READONLY, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, Spread, USES_HOLD, WRITE};
 use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
@@ -174,8 +174,13 @@ impl<'e> BatchRunner<'e> {
                 fence(Ordering::SeqCst);
             }
             // This wait also comes before any redirection: a transaction can still create the key here.
-            if self.engine.cluster.holds.has_transactions() && turns::must_wait(cx, args, may_use_any_slot) {
-                return Err(NotRun::Delayed(DelayReason::Held));
+            if self.engine.cluster.holds.has_transactions() {
+                if turns::must_wait(cx, args, may_use_any_slot) {
+                    return Err(NotRun::Delayed(DelayReason::Held));
+                } else if cx.command.has(READONLY) && !cx.command.has(USES_HOLD) {
+                    // A transaction that reads the same key may still need it, at an earlier time.
+                    cx.keyspace.on_expired = OnExpired::Keep;
+                }
             }
             self.check_cluster(cx, args)?;
         }

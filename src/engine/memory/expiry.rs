@@ -32,6 +32,9 @@ use crate::engine::propagation::feeds::Propagator;
 use crate::engine::state::Engine;
 use crate::engine::worker::Worker;
 
+/// Expired keys stay this long in a held slot. A transaction across shards uses one time for all its shards, and must find
+/// the keys that existed then.
+const HELD_DELAY_MS: u64 = 2000;
 /// Number of hash fields that are removed before the slot is unlocked.
 const FIELDS_PER_LOCK: usize = 200;
 /// The Unix time is read once for this many slots, because reading it takes longer than skipping a slot.
@@ -206,8 +209,8 @@ fn expire_slot(
     now_ms: u64,
 ) -> u64 {
     let Some((shared_guard, slot)) = thread.lock(engine, id) else { return now_ms };
-    // A transaction across shards decides with one time for all its shards which keys have expired.
-    if slot.is_hidden() || engine.cluster.holds.is_held(id) {
+    let now_ms = if engine.cluster.holds.is_held(id) { now_ms.saturating_sub(HELD_DELAY_MS) } else { now_ms };
+    if slot.is_hidden() {
         // The source of a move may still change the expiry times.
         return slot.dbs().map(|(_, db)| db.earliest_expiry_ms()).min().unwrap_or(NO_EXPIRY_MS);
     }

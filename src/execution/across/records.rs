@@ -9,6 +9,7 @@ use crate::cluster::transactions::TransactionId;
 use crate::cluster::transactions::record::{Stage, TransactionRecord};
 use crate::engine::catalog::Catalog;
 use crate::engine::catalog::effects::transaction_effect;
+use crate::engine::clock_jumps::JUMP_MS_MIN;
 use crate::engine::propagation::effect::effect_bytes_for_request;
 use crate::execution::{CommandResult, Cx, effects};
 use crate::log::space::Purpose;
@@ -62,9 +63,10 @@ pub fn follow_primary(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (pairs, []) = args[2..].as_chunks() else { return Err(ReplyError::Syntax) };
     let changes: Vec<RecordChange> = pairs.iter().map(change).collect::<Option<_>>().ok_or(ReplyError::Syntax)?;
     // A committed record follows the effects of its part. In the log, they get the same time as the other parts.
+    // But a replica that catches up has given later times to earlier writes, and a restore would see a jump of its clock.
     let heads = changes.iter().filter_map(|(_, record)| Some(&record.as_ref()?.head));
     heads
-        .filter(|head| head.stage == Stage::Committed)
+        .filter(|head| head.stage == Stage::Committed && cx.worker.now_ms < head.time_ms + JUMP_MS_MIN)
         .for_each(|head| cx.keyspace.pending_effects.set_commit_time(head.time_ms));
     reserve(cx, pairs.len(), args.iter().map(|argument| argument.len()).sum(), Purpose::Removal)?;
     store(cx, changes)?;

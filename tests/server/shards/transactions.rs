@@ -411,15 +411,43 @@ fn a_large_filter_changes_its_shard_although_the_memory_is_nearly_full() {
 #[test]
 fn keys_with_the_same_expiry_expire_together() {
     let nodes = start_shards("ggg", &[]);
-    let mut client = nodes[0].standalone();
-    for _ in 0..100 {
-        check(&mut client, "MULTI\nSET a 1 PX 20\nSET b 1 PX 20\nEXEC");
-        let mut reads = std::iter::repeat_with(|| client.run("MGET a b"));
-        assert_eq!(
-            reads.find(|values| values.items().contains(&Reply::Null)).unwrap().items(),
-            [Reply::Null, Reply::Null]
-        );
-    }
+    while_repeating(&nodes[1], &["GET a", "GET b"], || {
+        let mut client = nodes[0].standalone();
+        for _ in 0..100 {
+            check(&mut client, "MULTI\nSET a 1 PX 20\nSET b 1 PX 20\nEXEC");
+            let mut reads = std::iter::repeat_with(|| client.run("MGET a b"));
+            assert_eq!(
+                reads.find(|values| values.items().contains(&Reply::Null)).unwrap().items(),
+                [Reply::Null, Reply::Null]
+            );
+        }
+    });
+}
+
+/// Runs `work` while a client for each of `lines` repeats it.
+fn while_repeating(node: &Node, lines: &[&str], work: impl FnOnce()) {
+    let is_over = &std::sync::atomic::AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _end = crate::support::SetOnDrop(is_over);
+        for (line, mut client) in lines.iter().map(|line| (line, node.standalone())) {
+            scope.spawn(move || {
+                while !is_over.load(std::sync::atomic::Ordering::Relaxed) {
+                    assert!(!client.run(line).is_error());
+                }
+            });
+        }
+        work();
+    });
+}
+
+#[test]
+fn keys_expire_in_a_slot_that_is_always_held() {
+    let nodes = start_shards("ggg", &[]);
+    while_repeating(&nodes[1], &["MSET a 1 b 1"; 4], || {
+        let mut client = nodes[0].standalone();
+        check(&mut client, "MSET a 1 b 1\nSET {b}1 1 PX 100\nSET {b}2 1 PX 100");
+        client.wait_for("DBSIZE", &Reply::Integer(2));
+    });
 }
 
 #[test]
