@@ -139,6 +139,15 @@ impl Config {
         Ok(())
     }
 
+    /// `maxmemory` is the limit that the server will use.
+    pub(super) fn check_tiering(&self, maxmemory: u64) -> Result<(), &'static str> {
+        match (self.tiering, self.appendonly, maxmemory) {
+            (true, false, _) => Err("tiering yes needs appendonly yes, because the log has the cold values"),
+            (true, _, 0) => Err("tiering yes needs a maxmemory"),
+            _ => Ok(()),
+        }
+    }
+
     pub fn has_standalone_port(&self) -> bool {
         self.standalone_port > 0 || self.standalone_tls_port > 0
     }
@@ -358,6 +367,11 @@ impl ConfigLoader {
             }
         }
         self.config.check_bus_protection().map_err(LoadError::general)?;
+        self.config.check_tiering(self.config.initial_maxmemory()).map_err(LoadError::general)?;
+        if self.config.tiering && !self.parse_state.has_save_line {
+            // Each snapshot would read and write all data.
+            self.config.save.clear();
+        }
         self.config.clamp();
         Ok((self.config, warnings))
     }

@@ -429,6 +429,14 @@ section "Log of changes" {
     /// Only in Cairn: seconds for which the log keeps every change. `cairn restore` can restore any time in this
     /// period. 0 keeps only what the current state needs.
     log_retention: u32 = 0, "log-retention", Integer(0, INT_MAX), [MUTABLE], Supported;
+    /// Only in Cairn: keep idle values only in the log, so that the data can be larger than maxmemory. It needs
+    /// appendonly and maxmemory, and turns the default save points off.
+    tiering: bool = false, "tiering", Bool, [], Supported;
+    /// Only in Cairn: with tiering, the limit for the data in memory and on the disk together. Above it,
+    /// maxmemory-policy applies. 0 means no limit.
+    tiering_max_bytes: u64 = 0, "tiering-max-bytes", Memory(0, LONG_MAX), [MUTABLE], Supported;
+    /// Only in Cairn, for tests: with tiering, make each value cold as early as possible.
+    tiering_eager: bool = false, "tiering-eager", Bool, [HIDDEN], Supported;
     /// Do not sync the append-only file while a snapshot or a rewrite runs.
     no_appendfsync_on_rewrite: bool = false, "no-appendfsync-on-rewrite", Bool, [MUTABLE], NO_REWRITE;
     /// Growth in percent after which the append-only file is rewritten.

@@ -8,6 +8,7 @@
 //! - [`Notifications`] collects changes that other clients wait for or have subscribed to.
 
 mod all_slots;
+mod cold_values;
 mod collections;
 mod counts;
 mod field_expiry;
@@ -147,6 +148,10 @@ pub struct CommandKeyspace<'a> {
     pub local_expiries: Option<&'a LocalExpiries>,
     /// True if the last change of a collection removed its last item, and therefore also the key.
     pub removed_empty_key: bool,
+    /// True if the command needs only the keys that it looks up. Cold values then stay cold.
+    pub ignores_values: bool,
+    /// Length of the cold values that were read under the locks, and not released.
+    loaded_bytes: u32,
 }
 
 impl<'a> CommandKeyspace<'a> {
@@ -181,6 +186,8 @@ impl<'a> CommandKeyspace<'a> {
             on_expired: OnExpired::Remove,
             local_expiries: None,
             removed_empty_key: false,
+            ignores_values: false,
+            loaded_bytes: 0,
         }
     }
 
@@ -315,6 +322,7 @@ impl<'a> CommandKeyspace<'a> {
 
     #[inline(always)]
     fn entry(&mut self, location: KeyLocation, at: EntryPosition) -> StoredEntry<'_> {
+        self.warm(location, at);
         let index = self.db;
         self.slots.slot(location.slot).db_or_empty(index).entry(at)
     }
@@ -573,6 +581,7 @@ impl<'a> CommandKeyspace<'a> {
         rewrite: impl FnOnce(Option<&[u8]>) -> Result<T, ReplyError>,
     ) -> Result<T, ReplyError> {
         let (location, at) = self.find_for(Intent::Write, key);
+        at.into_iter().for_each(|at| self.warm(location, at));
         let clock = self.access_clock;
         let mut db = self.db_for_change(location);
         let value = rewrite(at.map(|at| string_of(db.entry(at))).transpose()?)?;
@@ -607,6 +616,7 @@ impl<'a> CommandKeyspace<'a> {
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
         let (location, at) = self.find_for(Intent::Write, key);
+        at.into_iter().for_each(|at| self.warm(location, at));
         let (clock, index, mut len) = (self.access_clock, self.db, 0);
         for range in ranges {
             len = len.max(range.end);
@@ -639,6 +649,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Removes a key that the command has looked up, and returns its value. After an error, the key still exists.
     pub fn take(&mut self, key: &[u8]) -> Result<Option<Entry>, UnreadableValue> {
+        self.warm_key(key);
         self.found_entry(key).map(StoredEntry::load).transpose()?;
         self.remove(key).map(RemovedEntry::load).transpose()
     }
@@ -647,7 +658,9 @@ impl<'a> CommandKeyspace<'a> {
     pub fn put(&mut self, mut entry: Entry) -> Option<RemovedEntry> {
         // With LRM, this change is a use, and `entry` has the current time.
         if !self.shared_keyspace.access_clocks_ignore_reads() {
-            let lru = self.peek(entry.view().key()).map_or(entry.view().lru(), StoredEntry::lru);
+            let ((location, at), db) = (self.find(entry.view().key()), self.db);
+            let lru =
+                at.map_or(entry.view().lru(), |at| self.slots.slot(location.slot).db_or_empty(db).entry(at).lru());
             entry.set_lru(lru);
         }
         self.put_with_clock(entry)
@@ -677,7 +690,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn set_expiry(&mut self, key: &[u8], expiry_ms: Option<u64>) -> bool {
         let (location, at) = self.find(key);
         let Some(at) = at else { return false };
-        self.db_for_item_change(location).overwrite(at, |mut entry| entry.set_expiry(expiry_ms));
+        self.db_for_item_change(location).set_expiry(at, expiry_ms);
         if let Some(expiry_ms) = expiry_ms {
             self.track_expiry(key, expiry_ms);
         }

@@ -5,6 +5,7 @@ pub mod catalog;
 pub mod clients;
 pub mod clock_jumps;
 pub mod cluster;
+pub mod cold_reads;
 pub mod command_keyspace;
 pub mod idle;
 pub mod locks;

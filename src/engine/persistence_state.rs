@@ -41,10 +41,12 @@ pub mod restriction {
     pub const INDEX_BEHIND: u32 = 1 << 10;
     /// Sparse pages have almost filled the memory of the process, so writes are delayed during the defragmentation.
     pub const FRAGMENTED: u32 = 1 << 11;
+    /// With tiering, changed values fill the memory. So writes wait for a checkpoint.
+    pub const NEEDS_IMAGES: u32 = 1 << 12;
     /// The restrictions that delay each write by at least a millisecond.
     pub const SLOWS_WRITES: u32 = INDEX_BEHIND | FRAGMENTED;
     /// The restrictions that delay a request. All other restrictions reject the request.
-    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED | BUS_FULL | SLOWS_WRITES;
+    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED | BUS_FULL | SLOWS_WRITES | NEEDS_IMAGES;
 }
 
 /// Minimum number of bytes that a checkpoint must free on a full disk. If a checkpoint would free less, it is not

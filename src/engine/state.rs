@@ -14,9 +14,11 @@ use super::clients::{Clients, flag};
 use super::cluster::migration::MigrateTransport;
 use super::cluster::slots::Slots;
 use super::cluster::{Cluster, cluster_settings};
+use super::cold_reads::ColdReaders;
 use super::idle::Idle;
 use super::locks::global_lock::GlobalLock;
 use super::locks::slot_reservations::SlotReservations;
+use super::memory::cooling::CoolingState;
 use super::memory::eviction::{self, OverLimitTimer, SharedSlotWeights};
 use super::messages::pubsub::PubSub;
 use super::messages::tracking::Tracking;
@@ -78,6 +80,7 @@ pub struct Engine {
     pub background_lock: OrderedMutex<()>,
     pub idle: Idle,
     pub pool: Pool,
+    pub cold_readers: ColdReaders,
     /// Asks the workers for help when the expiry cycle has run out of time.
     pub expiry_overdue: tokio::sync::Notify,
     pub pause: Pause,
@@ -139,6 +142,7 @@ pub struct MemoryUsage {
     pub defrag_pass_ms: AtomicU64,
     pub over_limit_timer: OverLimitTimer,
     pub slot_weights: SharedSlotWeights,
+    pub(super) cooling: CoolingState,
     pub(super) hit_density: Box<eviction::HitDensity>,
 }
 
@@ -189,6 +193,7 @@ impl Engine {
             background_lock: OrderedMutex::new(LockRank::Background, ()),
             idle: Idle::default(),
             pool: Pool::new(workers),
+            cold_readers: ColdReaders::default(),
             expiry_overdue: tokio::sync::Notify::new(),
             pause: Pause::default(),
             slot_reservations: SlotReservations::default(),
@@ -205,6 +210,7 @@ impl Engine {
                 defrag_pass_ms: AtomicU64::new(0),
                 over_limit_timer: OverLimitTimer::default(),
                 slot_weights: SharedSlotWeights::default(),
+                cooling: CoolingState::default(),
                 hit_density: Box::default(),
             },
             shutdown: Shutdown::default(),

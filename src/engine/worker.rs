@@ -91,6 +91,8 @@ pub struct Worker {
     enabled_events: u32,
     /// Returns true if requests that have arrived at the server may not have run yet. See `net/barrier.rs`.
     pub has_earlier_input: fn() -> bool,
+    /// True if the requests come from connections, which can wait for cold values.
+    pub awaits_reads: bool,
     pub reply_room: ReplyRoom,
     /// Compiled scripts that this worker has run.
     pub script_cache: RefCell<ScriptCache>,
@@ -127,6 +129,7 @@ impl Worker {
             wakes: RefCell::default(),
             broadcast_keys: RefCell::default(),
             has_earlier_input: || false,
+            awaits_reads: false,
             script_cache: RefCell::default(),
             now_ms,
         }
@@ -152,6 +155,7 @@ impl Worker {
             broadcast_keys: RefCell::default(),
             enabled_events: 0,
             has_earlier_input: || false,
+            awaits_reads: false,
             script_cache: RefCell::default(),
             now_ms: 0,
             reply_room: ReplyRoom::new(engine.memory.budget.clone()),

@@ -253,6 +253,8 @@ impl Admission<'_> {
             && !self.worker.engine.scripting.busy.is_busy()
         {
             self.check_memory(purpose, session, command, args)?;
+        } else if self.worker.config().tiering && session.is_from_primary() {
+            self.worker.evict();
         }
         // A write that runs now asks the log when it has its slots.
         if (matches!(purpose, Purpose::Probe) || session.transaction.is_some())

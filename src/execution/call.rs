@@ -4,7 +4,7 @@
 use super::context::{CommandResult, Cx};
 use super::panic_guard::PanicGuard;
 use super::replication::copy_check;
-use super::spec::{CALCULATES, FAST};
+use super::spec::{CALCULATES, FAST, IGNORES_VALUES};
 use super::{effects, key_events, reply_memory};
 
 /// Runs the handler of `cx.command` and propagates its effect. Writes an error as the reply. Returns true if the
@@ -14,6 +14,7 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
     let start = cx.reply.len();
     let db = cx.keyspace.db;
     cx.keyspace.begin_command();
+    cx.keyspace.ignores_values = cx.command.has(IGNORES_VALUES);
     let is_limited = reply_memory::is_limited(cx);
     if is_limited {
         cx.reply.begin_budget(&cx.worker.reply_room);
@@ -39,6 +40,7 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
         result = Err(stopped);
     }
     guard.disarm();
+    cx.keyspace.ignores_values = false;
     if cx.keyspace.notifications.has_events_or_changes() {
         key_events::publish_events(cx);
     }

@@ -13,11 +13,12 @@ use super::reply_memory;
 use super::request::Request;
 use super::required_slots::RequiredSlots;
 use super::scripts;
-use super::spec::{MAY_REPLICATE, PUBLISHES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, USES_HOLD, WRITE};
+use super::spec::{MAY_REPLICATE, PUBLISHES, REMOVES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, USES_HOLD, WRITE};
 use crate::base::clock;
 use crate::engine::clients::pause::PauseKind;
 use crate::engine::clients::session::SpaceWait;
 use crate::engine::locks::lock_timeout;
+use crate::engine::memory::cooling::ImageNeed;
 use crate::engine::persistence_state::{SPACE_WAIT_MS_MAX, restriction};
 use crate::engine::{Session, Worker};
 
@@ -39,6 +40,8 @@ pub enum DelayReason {
     SlotsBusy { retry_ms: Option<u64> },
     /// A transaction across shards holds a needed slot. The client is woken when `Session::turn` is granted.
     Held,
+    /// The request needs cold values. The client is woken when `Session::cold_reads` has them.
+    ColdValues,
     /// The request sends messages, and requests of other clients may have arrived before it.
     EarlierInput,
     /// The reply to the request does not fit into the memory now, or the cluster bus has no room for its message.
@@ -70,6 +73,8 @@ pub(super) const HANDOVER: DelayReason = DelayReason::Throttle { delay_ms: 1 };
 pub(super) const NO_PRIMARY: DelayReason = DelayReason::LongWork { delay_ms: 1 };
 /// The request waits for disk space. It leaves the queues for slots, so that it delays no reads.
 const DISK_FULL: DelayReason = DelayReason::Throttle { delay_ms: 1 };
+/// The request waits until a checkpoint has stored changed values, so that they can become cold.
+const NEEDS_IMAGES: DelayReason = DelayReason::OutputFull { delay_ms: 5 };
 /// Time after which a publisher checks again if the cluster bus has room.
 const BUS_RETRY_MS: u64 = 2;
 
@@ -156,6 +161,9 @@ impl BatchRunner<'_> {
             return None;
         }
         let restrictions = self.engine.persistence.restrictions();
+        if restrictions & restriction::NEEDS_IMAGES != 0 && self.must_wait_for_images(session, request) {
+            return Some(NEEDS_IMAGES);
+        }
         // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
         // work.
         if restrictions & (restriction::THROTTLE_WRITES | restriction::SLOWS_WRITES) != 0
@@ -183,6 +191,22 @@ impl BatchRunner<'_> {
         }
         let required = request.slots(self.worker, session, &mut None);
         self.must_queue(session, request.command, &required).then_some(DelayReason::SlotsBusy { retry_ms: None })
+    }
+
+    /// Returns true if the request may add changed values, and the memory has no room for them.
+    fn must_wait_for_images(self, session: &Session, request: Request<'_>) -> bool {
+        let adds_values = |command: &Command, args: &[&[u8]]| {
+            may_write(self.worker, command, args) && !command.has(REMOVES | PUBLISHES) && !self.passes_pause(command)
+        };
+        let is_affected = match request.command.has(RUNS_QUEUE) {
+            true => queue::requests(session).any(|(command, args)| adds_values(command, &args)),
+            false => adds_values(request.command, request.args),
+        };
+        // If the log refuses writes, the client gets its error at once.
+        is_affected
+            && !session.cannot_be_delayed()
+            && self.worker.effect_sink().is_some_and(|sink| sink.is_running())
+            && ImageNeed::of(self.engine, self.worker.config()).restrict_writes(self.engine)
     }
 
     /// Returns true if another client must run first, because it has waited longer for slots that the command needs.

@@ -24,7 +24,7 @@ use super::replication::copy_check;
 use super::replication::relay;
 use super::request::{Request, RequestBatch};
 use super::spec::{ADMIN, ASKS, RUNS_QUEUE};
-use super::{spread, statistics};
+use super::{cold_values, spread, statistics};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientState;
 use crate::engine::clients::origin::Origin;
@@ -140,12 +140,15 @@ impl Executor {
         self.worker.refresh();
         let mut resolved = std::mem::take(&mut self.requests);
         self.runner(&self.worker).resolve_requests(session, batch, &mut resolved);
-        let progress = loop {
+        let mut progress = loop {
             match self.runner(&self.worker).run_batch(session, batch, &resolved, out) {
                 Some(progress) => break progress,
                 None => self.worker.refresh_effect_sink(),
             }
         };
+        if session.cold_reads.is_some() {
+            self.continue_cold_reads(session, batch, &resolved, &mut progress);
+        }
         if !matches!(progress.delay_reason, None | Some(DelayReason::SlotsBusy { .. })) {
             // The client now waits for something else, so it must not delay other clients in the queues for slots.
             session.slot_reservation = None;
@@ -167,6 +170,29 @@ impl Executor {
         self.requests = resolved;
         self.worker.flush_notifications(session, out);
         progress
+    }
+
+    /// Begins the reads that a request has planned, or drops the values that no request will soon need.
+    #[inline(never)]
+    fn continue_cold_reads(
+        &self,
+        session: &mut Session,
+        batch: &RequestBatch<'_>,
+        resolved: &[ResolvedRequest],
+        progress: &mut BatchProgress,
+    ) {
+        match progress.delay_reason {
+            Some(DelayReason::ColdValues) => {
+                let later = resolved.iter().enumerate().skip(progress.completed + 1);
+                let later = later.filter_map(|(index, request)| Some((request.command.ok()?, batch.args(index))));
+                progress.delay_reason = Some(cold_values::begin_reads(&self.worker, session, later));
+            }
+            Some(DelayReason::Blocked | DelayReason::Pause { .. } | DelayReason::Elsewhere) => {
+                session.cold_reads = None
+            }
+            _ if progress.completed == resolved.len() => session.cold_reads = None,
+            _ => {}
+        }
     }
 
     /// Runs one request on this node, although its client is routed. Returns false if it must wait.

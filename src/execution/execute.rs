@@ -17,7 +17,7 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::ALLOW_BUSY;
 use super::statistics::{self, Traffic};
-use super::{blocking, effects, index_waits, key_events, log_space, reply_memory};
+use super::{blocking, cold_values, effects, index_waits, key_events, log_space, reply_memory};
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
 use crate::engine::command_keyspace::Rerun;
@@ -187,6 +187,9 @@ impl<'e> BatchRunner<'e> {
                 unacknowledged::note_dependency(cx, term);
             }
             return Err(not_run);
+        }
+        if self.engine.keyspace.has_tiers() && locked {
+            cold_values::load_for_request(cx, args)?;
         }
         if locked
             && cx.keyspace.pending_effects.propagator().is_some_and(|propagator| propagator.may_write)

@@ -10,6 +10,7 @@ pub mod admission;
 pub mod blocking;
 pub mod call;
 pub mod client_info;
+mod cold_values;
 pub mod context;
 mod database_check;
 pub mod delays;

@@ -15,7 +15,7 @@ use super::context::{BlockMode, Cx};
 use super::keys::{self, KeyPositions, KeyRefs};
 use super::registry::{self, Command};
 use super::spec::Databases;
-use super::spec::WRITE;
+use super::spec::{IGNORES_VALUES, WRITE};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
@@ -156,6 +156,7 @@ impl Replayer {
         }
         // This waits without a limit, so it cannot fail.
         let _ = space.slots.lock_several(&mut SmallVec::from_slice(&[slot]), || true);
+        space.ignores_values = command.has(IGNORES_VALUES);
         self.session.db = db;
         self.replies.clear();
         let mut cx = Cx {

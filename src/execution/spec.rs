@@ -104,6 +104,8 @@ pub const NAMES_FUNCTION: Flags = 1 << 58;
 pub const USES_HOLD: Flags = 1 << 23;
 /// Only in Cairn: in a replication stream, the command changes the records of transactions across shards.
 pub const STORES_RECORDS: Flags = 1 << 24;
+/// Only in Cairn: the command needs its keys, but not their values. So it reads no cold value.
+pub const IGNORES_VALUES: Flags = 1 << 25;
 /// Only in Cairn: the command only removes keys. It also runs on a full disk.
 pub const REMOVES: Flags = 1 << 63;
 

@@ -148,6 +148,7 @@ pub fn start(
                 Err(error) => return drop(ready.send(Err(error))),
             };
             let mut executor = Executor::new(Worker::new(engine.clone(), index), lookup.clone());
+            executor.worker.awaits_reads = true;
             executor.worker.has_earlier_input = || with_barrier(|barrier| barrier.must_wait(is_busy()));
             let barrier = Rc::new(Barrier::new(lanes, index));
             let shared = Rc::new(RefCell::new(WorkerShared::new(executor, barrier.clone())));

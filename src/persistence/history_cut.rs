@@ -25,6 +25,7 @@ pub(super) struct HistoryCut {
     kept_ms: u64,
     /// The time of the first record that is after the moment, but not in the future.
     later_ms: Option<u64>,
+    previous_sequence: u64,
     /// The sequence number of the last record before the cut, or 0.
     pub last_sequence: u64,
     /// Number of the records before the cut, and of all records.
@@ -40,6 +41,7 @@ impl HistoryCut {
             future_ms: clock::unix_ms().max(moment_ms) + JUMP_MS_MIN,
             kept_ms: 0,
             later_ms: None,
+            previous_sequence: 0,
             last_sequence: 0,
             kept_count: 0,
             count: 0,
@@ -65,6 +67,11 @@ impl HistoryCut {
     /// Takes the next record of the slot.
     pub fn add(&mut self, sequence: u64, time_ms: u64) {
         self.count += 1;
+        // An image of tiering repeats the number of the last change. Its time has no meaning.
+        if std::mem::replace(&mut self.previous_sequence, sequence) == sequence {
+            self.kept_count += usize::from(self.kept_count + 1 == self.count);
+            return;
+        }
         match self.later_ms {
             Some(later_ms) => self.is_uncertain |= time_ms + JUMP_MS_MIN < later_ms,
             None if time_ms > self.future_ms => self.is_uncertain = true,

@@ -29,6 +29,7 @@ use crate::config::choices::{JsonDialect, VersionCheck};
 use crate::engine::clients::origin::Origin;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::cluster::foreign_keys::ForeignSlots;
+use crate::engine::memory::cooling::Cooler;
 use crate::engine::memory::expiry::ExpiryCycle;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{Engine, Session, Worker};
@@ -44,9 +45,9 @@ use crate::rdb::{
     CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey,
 };
 use crate::replication::command_failure::{CommandFailure, FailureCause};
-use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::placement::Rules;
+use crate::store::{DbIndex, EntryRef};
 use crate::types::peer::Product;
 use crate::types::rebuild::emit_rebuild_commands;
 
@@ -184,7 +185,7 @@ pub fn import_into_log(
     let marked = first_aof_file(directory, config)?
         .filter(|first| !import_state::read_state(first).is_ok_and(|state| state == ImportState::Imported))
         .filter(|first| warn_if_not_marked(first, import_state::mark_importing(first)));
-    let imported = read_data_set(source, engine).inspect_err(|_| {
+    let imported = read_data_set(source, engine, Some(log)).inspect_err(|_| {
         // The threads of the log must stop before its directory is removed.
         let _ = log.close();
     })?;
@@ -317,8 +318,13 @@ pub fn key_count(engine: &Engine) -> u64 {
 
 /// Reads a data set into the keyspace, and propagates it. The caller must have called `begin_loading`. Updates the
 /// progress.
-pub fn read_data_set(source: ImportSource, engine: &Arc<Engine>) -> Result<ImportStats, String> {
+pub fn read_data_set(
+    source: ImportSource,
+    engine: &Arc<Engine>,
+    log: Option<&LogStore>,
+) -> Result<ImportStats, String> {
     let mut importer = Importer::new(engine);
+    importer.tiered_log = log.filter(|_| engine.keyspace.has_tiers()).map(|log| (log, Cooler::default()));
     match source {
         ImportSource::Snapshot(path) => importer.read_file(&path),
         ImportSource::AppendOnly(files) => importer.read_commands(*files),
@@ -347,7 +353,7 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
     let log = LogStore::open(&new.locked, engine, &options)?;
     engine.persistence.begin_loading(source.bytes());
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
-    let moved = read_data_set(source, engine).and_then(|imported| {
+    let moved = read_data_set(source, engine, None).and_then(|imported| {
         log.checkpoint(false, u64::MAX, &mut NoPacer)?;
         log.forbid_earlier_restores().map_err(|error| error.to_string())?;
         log.close()?;
@@ -395,8 +401,14 @@ struct Importer<'e> {
     keep_expired: bool,
     /// If set, the items of the catalog are collected here instead of being loaded.
     catalog_items: Option<Vec<Vec<u8>>>,
+    /// The log that takes the values which do not fit into the memory.
+    tiered_log: Option<(&'e LogStore, Cooler)>,
+    divert: Option<&'e mut Divert<'e>>,
     stats: ImportStats,
 }
+
+/// Returns true if it has stored a key elsewhere, so that the keyspace must not get it.
+pub type Divert<'a> = dyn FnMut(SlotId, DbIndex, EntryRef<'_>) -> Result<bool, String> + 'a;
 
 /// Counts the bytes that are read, for the progress.
 struct CountingReader<'e, R> {
@@ -456,8 +468,13 @@ pub struct SyncHeader {
 }
 
 /// Loads the keys in the snapshot of a primary into an empty engine that nobody else uses. Returns the rest.
-pub fn load_snapshot(snapshot: impl Read, engine: &Arc<Engine>) -> Result<SyncHeader, String> {
+pub fn load_snapshot<'e>(
+    snapshot: impl Read,
+    engine: &'e Arc<Engine>,
+    divert: Option<&'e mut Divert<'e>>,
+) -> Result<SyncHeader, String> {
     let mut importer = Importer::new(engine);
+    importer.divert = divert;
     (importer.keep_expired, importer.catalog_items) = (true, Some(Vec::new()));
     importer.read_snapshot(snapshot)?;
     let Importer { selected_db, catalog_items, open_slots, imports, .. } = importer;
@@ -490,6 +507,8 @@ impl<'e> Importer<'e> {
             now_ms: clock::unix_ms(),
             keep_expired: engine.config.load().import_mode || engine.is_replica(),
             catalog_items: None,
+            tiered_log: None,
+            divert: None,
             stats: ImportStats::default(),
         }
     }
@@ -506,6 +525,7 @@ impl<'e> Importer<'e> {
         // A command may need a key that has expired since the command first ran.
         let delays_expiry = reader.may_have_commands() && !self.keep_expired;
         self.keep_expired |= delays_expiry;
+        self.divert.take_if(|_| reader.may_have_commands());
         loop {
             match reader.next().map_err(|error| error.to_string())? {
                 RdbEvent::End => break,
@@ -550,6 +570,7 @@ impl<'e> Importer<'e> {
                         .filter(|failure| !module_keys.skip_if_about_index(failure))
                         .try_for_each(|failure| self.skip_or_fail(failure, &place))?;
                     self.engine.persistence.load_progress.loaded_bytes.store(done, Ordering::Relaxed);
+                    self.make_room()?;
                 }
                 AofEvent::Time(_) | AofEvent::FileEnd => {}
                 AofEvent::Truncated { .. } if !self.config.aof_load_truncated => {
@@ -577,6 +598,10 @@ impl<'e> Importer<'e> {
         Ok(())
     }
 
+    fn make_room(&mut self) -> Result<(), String> {
+        self.tiered_log.as_mut().map_or(Ok(()), |(log, cooler)| log.make_room(&self.config, cooler))
+    }
+
     fn remove_expired_keys(&mut self) {
         // On a replica, the primary decides when keys expire.
         if !self.engine.is_replica() {
@@ -593,7 +618,7 @@ impl<'e> Importer<'e> {
                 self.db = database_index(number, &self.config)?;
                 Ok(())
             }
-            RdbEvent::Key(saved) => self.insert_key(saved),
+            RdbEvent::Key(saved) => self.insert_key(saved).and_then(|()| self.make_room()),
             RdbEvent::Command(command) => self.run_inner_command(&command.arguments().collect::<Vec<_>>()),
             RdbEvent::SlotImport { name, slots } => {
                 self.imports.extend(MoveName::parse(name).map(|name| ImportNotice::Running(name, slots.into())));
@@ -692,6 +717,9 @@ impl<'e> Importer<'e> {
         let (keyspace, id) = (&self.engine.keyspace, self.engine.keyspace.placement(self.db).slot(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();
         let entry = from_rdb_value(saved.key, saved.value, saved.expiry_ms, access);
+        if self.divert.as_mut().map_or(Ok(false), |divert| divert(id, self.db, entry.view()))? {
+            return Ok(());
+        }
         let expiries_ms = [saved.expiry_ms, entry.view().earliest_part_expiry_ms()];
         let hash = keyspace.hasher().hash(saved.key);
         let sink = self.executor.worker.effect_sink();

@@ -36,6 +36,7 @@ pub(super) struct BaseWriter<'l> {
     bases: BTreeMap<SlotId, Box<GrowingLog>>,
     buffered_slots: BTreeSet<SlotId>,
     buffered_bytes: usize,
+    buffered_bytes_max: usize,
     /// The thread that writes earlier bytes to the disk meanwhile.
     write_back: Option<JoinHandle<io::Result<()>>>,
 }
@@ -43,7 +44,20 @@ pub(super) struct BaseWriter<'l> {
 impl<'l> BaseWriter<'l> {
     pub fn new(log: &'l LogStore, sequences: Vec<u64>, time_ms: u64) -> BaseWriter<'l> {
         let (batch, (bases, buffered_slots, buffered_bytes)) = (log.tablespace.start_batch(), Default::default());
-        BaseWriter { log, batch, sequences, time_ms, bases, buffered_slots, buffered_bytes, write_back: None }
+        // With tiering, the keys of an RDB file come here in the order of the file. Each slot needs its own write.
+        let share_bytes = log.engine.keyspace.tiers().map_or(0, |_| log.engine.memory.budget.share_bytes() / 4);
+        let buffered_bytes_max = BUFFERED_BYTES_MAX.max(share_bytes as usize);
+        BaseWriter {
+            log,
+            batch,
+            sequences,
+            time_ms,
+            bases,
+            buffered_slots,
+            buffered_bytes,
+            buffered_bytes_max,
+            write_back: None,
+        }
     }
 
     /// Adds records of one slot.
@@ -52,7 +66,7 @@ impl<'l> BaseWriter<'l> {
         self.batch.add_renumbered(base, records, self.sequences[slot.index()], self.time_ms)?;
         self.buffered_slots.insert(slot);
         self.buffered_bytes += records.len();
-        if self.buffered_bytes < BUFFERED_BYTES_MAX { Ok(()) } else { self.write_buffers() }
+        if self.buffered_bytes < self.buffered_bytes_max { Ok(()) } else { self.write_buffers() }
     }
 
     pub fn add_catalog(&mut self, catalog: &Catalog) -> io::Result<()> {
@@ -127,7 +141,7 @@ impl<'l> BaseWriter<'l> {
 /// Sends all changes to the empty `log` from now on, and writes the current data set to its slot logs.
 pub(super) fn attach_and_fill(engine: &Engine, log: &LogStore, pacer: &mut dyn Pacer) -> io::Result<()> {
     let keyspace = &engine.keyspace;
-    let reader = Arc::new(LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(RecordEncoder::unnumbered())));
+    let reader = Arc::new(LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(RecordEncoder::unnumbered(keyspace))));
     let (observer, sequences, catalog, time_ms) = engine.change_feeds(|feeds| {
         feeds.set_log(Some(log.journal.clone()));
         (feeds.add_observer(reader.clone()), number_bases(engine), engine.catalog.current(), clock::unix_ms())

@@ -13,6 +13,8 @@
 //! So the memory of a job and the time for which it locks a slot do not depend on the size of a key or slot. But a
 //! command that removes or replaces unread data waits until this data is in the spool.
 //!
+//! For a cold value, the scan and the writers only note its position. The job's thread reads it later, without a lock.
+//!
 //! The progress in a slot changes only under the lock of this slot. One gauge counts all memory of the reader.
 
 mod group;
@@ -33,6 +35,7 @@ use crate::base::memory::Gauge;
 use crate::log::checkpoint::Pacer;
 use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
 use crate::store::keyspace::{Change, SlotObserver};
+use crate::store::tiers::{ColdValue, Tiers};
 use crate::store::value_reader::{
     DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink, UnreadItems, ValueReader,
 };
@@ -45,12 +48,24 @@ const STEP_BYTES: usize = 16 << 10;
 /// Number of keys that writers can read early in a slot without advancing its scan. Four more keys cause a step of
 /// the scan. These 11 keys fit into one node of `SlotProgress::saved`, so they need no more memory than one key.
 const KEYS_WITHOUT_DEBT: usize = 7;
+/// Cold values are read after the scan of their slot, or when there are this many. Neighbours then share a read.
+const COLD_VALUES_MAX: usize = 4096;
 
 /// Encoder for the keys that a [`LiveReader`] reads. All methods append to `out`. The encoded keys must be valid in any
 /// order. The parts of one large key always stay in order: start, items, end.
 pub trait KeyEncoder: Send + Sync {
     /// Encodes small keys of one slot and database.
     fn keys(&self, slot: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>);
+
+    /// Encodes a key whose value was cold.
+    fn cold_key(&self, slot: SlotId, db: DbIndex, entry: EntryRef<'_>, out: &mut Vec<u8>) {
+        self.keys(slot, db, &[entry], out);
+    }
+
+    /// Returns true if [`KeyEncoder::keys`] must get this key even if it is large.
+    fn needs_whole(&self, _entry: EntryRef<'_>) -> bool {
+        false
+    }
 
     /// Returns true if [`KeyEncoder::start`] needs the encoded length of all items.
     fn needs_item_bytes(&self, _key: &LargeKey) -> bool {
@@ -168,6 +183,7 @@ pub struct LiveReader {
     output: Arc<Output>,
     small_keys: Mutex<ChunkQueue>,
     large_values: Mutex<VecDeque<Arc<LargeValue>>>,
+    cold_values: Mutex<Vec<ColdValue>>,
     memory: Arc<Gauge>,
     /// For each feature, the first key that needs it. It is set before any bytes of this key are written.
     pub newer_keys: [OnceLock<(DbIndex, Vec<u8>)>; Feature::ALL.len()],
@@ -196,6 +212,7 @@ impl LiveReader {
             output: Arc::new(Output { encoder, spool: Spool::new(reader_count) }),
             small_keys: Mutex::default(),
             large_values: Mutex::default(),
+            cold_values: Mutex::default(),
             memory,
             newer_keys: [const { OnceLock::new() }; _],
         }
@@ -228,9 +245,32 @@ impl LiveReader {
                     self.write_large_value(keyspace, &value, pacer, write)?;
                     self.memory.measure(|| drop(value));
                 }
+                if let Some(tiers) = keyspace.tiers()
+                    && (is_scanned || self.cold_values.lock().len() >= COLD_VALUES_MAX)
+                {
+                    self.write_cold_values(tiers, pacer, &mut |bytes, keys| write.lock()(bytes, keys))?;
+                }
             }
         }
         self.output.spool.check()
+    }
+
+    fn write_cold_values(&self, tiers: &Tiers, pacer: &mut dyn Pacer, write: &mut WriteKeys<'_>) -> io::Result<()> {
+        let (mut values, mut bytes) = (std::mem::take(&mut *self.cold_values.lock()), Vec::new());
+        let outcome = tiers.read_all(&mut values, |value, entry| {
+            self.note_features(value.db, entry);
+            bytes.clear();
+            self.output.encoder.cold_key(value.slot, value.db, entry, &mut bytes);
+            write(&bytes, 1).and_then(|()| self.pause(pacer))
+        });
+        self.memory.measure(|| drop(values));
+        outcome
+    }
+
+    fn note_features(&self, db: DbIndex, entry: EntryRef<'_>) {
+        if let Some(feature) = Feature::of_entry(entry) {
+            self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
+        }
     }
 
     fn progress_of(&self, id: SlotId) -> Option<&Mutex<SlotProgress>> {
@@ -319,7 +359,7 @@ impl LiveReader {
             scanned_bytes += batch_bytes;
             progress.next =
                 if cursor < CURSOR_END { (u32::from(index), cursor as u32) } else { (u32::from(index) + 1, 0) };
-            let large_keys = self.add_small_keys(id, index, entries);
+            let large_keys = self.add_small_keys(slot.tiers(), id, index, entries);
             self.add_large_keys(id, slot, progress, large_keys);
         }
         progress.debt_bytes = progress.debt_bytes.saturating_sub(scanned_bytes);
@@ -329,12 +369,23 @@ impl LiveReader {
     }
 
     /// Encodes the small entries. Returns the keys of the large entries. An unreadable value fails the whole read.
-    fn add_small_keys(&self, id: SlotId, db: DbIndex, entries: Vec<StoredEntry<'_>>) -> Vec<(LargeKey, UnreadItems)> {
+    fn add_small_keys(
+        &self,
+        tiers: Option<&Tiers>,
+        id: SlotId,
+        db: DbIndex,
+        entries: Vec<StoredEntry<'_>>,
+    ) -> Vec<(LargeKey, UnreadItems)> {
         let (mut large_keys, form) = (Vec::new(), self.output.encoder.form());
         let entries = entries.into_iter().filter_map(|entry| {
-            let entry = entry.load().map_err(|error| self.output.spool.fail(io::Error::other(error))).ok()?;
-            if let Some(feature) = Feature::of_entry(entry) {
-                self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
+            if let Some(value) = tiers.and_then(|tiers| tiers.cold_value(id, db, entry)) {
+                self.cold_values.lock().push(value);
+                return None;
+            }
+            let entry = entry.load().map_err(|error| self.output.spool.fail(error.into())).ok()?;
+            self.note_features(db, entry);
+            if tiers.is_some() && self.output.encoder.needs_whole(entry) {
+                return Some(entry);
             }
             let Some(large_key) = LargeKey::begin(id, db, entry, form) else { return Some(entry) };
             large_keys.push(large_key);
@@ -409,7 +460,7 @@ impl LiveReader {
         slot.db_or_empty(index).visit_candidates(hash, |entry| {
             entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
         });
-        let large_keys = self.add_small_keys(id, index, entries);
+        let large_keys = self.add_small_keys(slot.tiers(), id, index, entries);
         self.add_large_keys(id, slot, progress, large_keys);
         if progress.saved.len() > KEYS_WITHOUT_DEBT {
             progress.debt_bytes += DEBT_PER_MARK_BYTES;
@@ -473,8 +524,8 @@ impl SlotObserver for LiveReader {
 
 impl Drop for LiveReader {
     fn drop(&mut self) {
-        let LiveReader { slots, progress, small_keys, large_values, memory, .. } = self;
-        memory.measure(|| drop(std::mem::take(slots)));
+        let LiveReader { slots, progress, small_keys, large_values, cold_values, memory, .. } = self;
+        memory.measure(|| drop((std::mem::take(slots), std::mem::take(cold_values))));
         memory.measure(|| drop((std::mem::take(progress), std::mem::take(small_keys), std::mem::take(large_values))));
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
+use super::images::emit_image;
 use super::live_reader::{KeyEncoder, LiveReader};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -12,8 +13,9 @@ use crate::engine::Engine;
 use crate::log::checkpoint::{BaseMoment, LiveSlots, Pacer};
 use crate::log::record::{self, RecordHeader, RecordKind};
 use crate::store::entry_table::CURSOR_END;
+use crate::store::tiers::TierLimits;
 use crate::store::value_reader::Item;
-use crate::store::{DbIndex, EntryRef, SlotState, StoredEntry};
+use crate::store::{DbIndex, EntryRef, Keyspace, SlotState, StoredEntry};
 use crate::types::rebuild::emit_rebuild_commands;
 use crate::types::{Form, LargeKey};
 
@@ -59,9 +61,10 @@ impl LiveSlots for EngineSlots {
             // This thread holds the slot lock, so every earlier change of the slot is in the journal. The exception is
             // a parallel run of a replica, which logs its changes later. It holds the global lock exclusively, so the
             // check below finds it.
-            let slot = keyspace.lock(id);
+            let mut slot = keyspace.lock(id);
+            slot.begin_base();
             let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
-            let encoder = Box::new(RecordEncoder { sequence: moment.sequence, time_ms: moment.time_ms });
+            let encoder = Box::new(RecordEncoder::new(keyspace, moment.sequence, moment.time_ms));
             let reader = Arc::new(LiveReader::new(keyspace, id.index()..id.index() + 1, encoder));
             let observer = keyspace.add_observer(reader.clone());
             // A command with the exclusive lock looks for observers once, before it locks this slot.
@@ -87,12 +90,22 @@ impl LiveSlots for EngineSlots {
 pub(super) struct RecordEncoder {
     sequence: u64,
     time_ms: u64,
+    /// With tiering, each value that can become cold is one image.
+    limits: Option<TierLimits>,
 }
 
 impl RecordEncoder {
+    pub fn new(keyspace: &Keyspace, sequence: u64, time_ms: u64) -> RecordEncoder {
+        RecordEncoder { sequence, time_ms, limits: keyspace.tiers().map(|tiers| tiers.limits) }
+    }
+
     /// Returns an encoder for records that get their sequence numbers and times later, from a `BaseWriter`.
-    pub fn unnumbered() -> RecordEncoder {
-        RecordEncoder { sequence: 0, time_ms: 0 }
+    pub fn unnumbered(keyspace: &Keyspace) -> RecordEncoder {
+        RecordEncoder::new(keyspace, 0, 0)
+    }
+
+    pub fn image(&self, slot: SlotId, db: DbIndex, entry: EntryRef<'_>, out: &mut Vec<u8>) {
+        emit_image(entry, self.appender(slot, db, out));
     }
 
     /// Returns a function that appends a command to `out`.
@@ -112,8 +125,19 @@ impl KeyEncoder for RecordEncoder {
     fn keys(&self, slot: SlotId, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
         out.reserve(entries.iter().map(|entry| record::record_bytes(entry.memory_bytes())).sum());
         for entry in entries {
-            emit_rebuild_commands(*entry, entry.key(), self.appender(slot, db, out));
+            match self.needs_whole(*entry) {
+                true => self.image(slot, db, *entry, out),
+                false => emit_rebuild_commands(*entry, entry.key(), self.appender(slot, db, out)),
+            }
         }
+    }
+
+    fn cold_key(&self, slot: SlotId, db: DbIndex, entry: EntryRef<'_>, out: &mut Vec<u8>) {
+        self.image(slot, db, entry, out);
+    }
+
+    fn needs_whole(&self, entry: EntryRef<'_>) -> bool {
+        self.limits.is_some_and(|limits| limits.accepts(entry))
     }
 
     fn form(&self) -> Form {

@@ -11,12 +11,15 @@ use super::catalog::migration::{self, Migration};
 use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
 use super::slot_log_totals::{CountInputs, SlotLogTotals};
+use super::tiered_slots::EngineTiers;
 use super::{catalog, slot_loader};
 use crate::base::clock;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order::{LockRank, OrderedMutex};
+use crate::config::Config;
 use crate::engine::Engine;
+use crate::engine::memory::cooling::{Cooler, ImageNeed};
 use crate::execution::replay::{CommandClassifier, ScratchKeyspace};
 use crate::log::checkpoint::{CheckpointOptions, CheckpointOutcome, Checkpointer, JournalSource, NoPacer, Pacer};
 use crate::log::compaction::LiveKeyCounter;
@@ -31,6 +34,7 @@ use crate::log::slot_index::{PieceLimits, SlotIndex};
 use crate::log::slot_log_batch::SlotLogChange;
 use crate::log::tablespace::{Tablespace, TablespaceVersion};
 use crate::store::entry_table::CURSOR_END;
+use crate::store::tiers::{TierLimits, Tiers};
 
 /// Options for opening a log.
 pub struct LogOptions {
@@ -171,6 +175,11 @@ impl LogStore {
             let damage = recovered.damaged_slots.iter().find(|damage| damage.slot == slot);
             damage.map(ToString::to_string).or_else(|| version.file_fault(slot).map(|fault| fault.to_string()))
         };
+        let config = engine.config.load();
+        if config.tiering {
+            let limits = TierLimits::new(config.maxmemory, config.tiering_eager);
+            engine.keyspace.enable_tiers(|| Tiers::new(config.maxmemory, limits));
+        }
         // A new log has nothing to load. The keyspace may be in use, and keeps its sequence numbers.
         if !opened.is_new {
             let stored =
@@ -182,7 +191,7 @@ impl LogStore {
                 tracing::warn!("The files of an older disk format cannot be removed: {error}");
             }
             engine.persistence.begin_loading(bytes_to_load(&version, &recovered));
-            slot_loader::load_slots(engine, &version, &recovered.index, &refused, options.loader_threads)
+            slot_loader::load_slots(engine, &tablespace, &recovered.index, &refused, options.loader_threads)
                 .map_err(|reason| failed(&reason))?;
         }
         // Refused slots get no new records, so their dropped records need no checkpoint.
@@ -209,7 +218,6 @@ impl LogStore {
             },
         )
         .map_err(|error| failed(&error))?;
-        let config = engine.config.load();
         let key_counter: Arc<dyn LiveKeyCounter> = Arc::new(KeyspaceKeyCounter(engine.clone()));
         let checkpointer = Checkpointer::new(
             tablespace.clone(),
@@ -219,7 +227,8 @@ impl LogStore {
             KeyHasher::from_entropy(),
         )
         .with_piece_limits(piece_limits.clone())
-        .with_live_slots(Box::new(EngineSlots(engine.clone())), options.sizes.large_slot_bytes);
+        .with_live_slots(Box::new(EngineSlots(engine.clone())), options.sizes.large_slot_bytes)
+        .with_tiered_slots(EngineTiers::new(engine));
         let log = LogStore {
             journal,
             tablespace,
@@ -372,8 +381,26 @@ impl LogStore {
         let segments = self.journal.rotate().map_err(|error| error.to_string())?;
         let version = self.tablespace.current();
         let index = self.index(&segments, &version.last_sequences(), &mut || ());
+        self.checkpointer.lock().iter_mut().for_each(Checkpointer::abandon_bases);
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));
-        slot_loader::load_slots(engine, &version, &index, &|_| None, threads)
+        slot_loader::load_slots(engine, &self.tablespace, &index, &|_| None, threads)
+    }
+
+    /// Loads the slots of a log whose journal is empty. The keyspace must be empty. After an error, the log has failed.
+    pub(super) fn load_new_slots(&self) {
+        let (no_journal, threads) = (SlotIndex::build(&[], &mut || ()), self.engine.statistics.workers.len());
+        if let Err(error) = slot_loader::load_slots(&self.engine, &self.tablespace, &no_journal, &|_| None, threads) {
+            self.journal.fail(&format!("loading the new log: {error}"));
+        }
+    }
+
+    /// With tiering, keeps the memory below its limit during an import. No other thread runs checkpoints yet.
+    pub(super) fn make_room(&self, config: &Config, cooler: &mut Cooler) -> Result<(), String> {
+        if ImageNeed::of(&self.engine, config).is_urgent() {
+            self.checkpoint(false, u64::MAX, &mut NoPacer)?;
+        }
+        cooler.run(&self.engine, config);
+        Ok(())
     }
 
     /// Calls `read` with the slot logs and an index of the journal. No checkpoint runs meanwhile.

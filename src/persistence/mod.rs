@@ -14,6 +14,7 @@ pub mod cluster_config;
 mod dead_records;
 pub mod discarded_file;
 mod history_cut;
+mod images;
 pub mod import;
 mod initial_log_writer;
 mod live_reader;
@@ -38,6 +39,7 @@ mod slot_log_totals;
 pub mod slot_sender;
 pub mod snapshot;
 mod snapshot_threads;
+mod tiered_slots;
 mod undo_loader;
 mod write_activity;
 

@@ -40,6 +40,7 @@ use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
 use crate::config::Config;
 use crate::config::choices::AppendFsync;
+use crate::engine::memory::cooling::ImageNeed;
 use crate::engine::persistence_state::{BackgroundTask, JobKind, LogStatus};
 use crate::engine::propagation::effect::EffectSink;
 use crate::engine::shutdown::ShutdownKind;
@@ -65,6 +66,8 @@ const LOG_RETRY_MS: std::ops::RangeInclusive<u64> = 10_000..=600_000;
 const CHECKPOINT_RETRY_MS: u64 = 1000;
 /// Minimum CPU share of a checkpoint while a rewind waits for it, in percent.
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
+/// With tiering, a base waits this long for a checkpoint that is due anyway. Each checkpoint writes a page in most slots.
+const TIERED_BASE_WAIT_MS: u64 = 10_000;
 /// CPU share of a snapshot on a busy core, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
 
@@ -181,7 +184,7 @@ impl PersistenceService {
         } else if let Some(source) = import::find_data_set(directory, &config)? {
             engine.persistence.begin_loading(source.bytes());
             let name = source.name();
-            let imported = import::read_data_set(source, engine)?;
+            let imported = import::read_data_set(source, engine, None)?;
             tracing::info!(
                 "DB loaded from {name}: {imported}, {:.3} seconds",
                 clock::steady_ms().saturating_sub(started_ms) as f64 / 1000.0
@@ -444,6 +447,8 @@ impl PersistenceService {
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, is_full: bool, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
+        let config = self.engine.config.load();
+        let needs_images = ImageNeed::of(&self.engine, &config).is_checkpoint_due && !is_full;
         let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
@@ -453,9 +458,11 @@ impl PersistenceService {
         if is_full && state.can_free_space(has_new_changes) && has_paused {
             return Some(true);
         }
-        let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
+        let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| {
+            base_ms < keep_from_ms && (!config.tiering || base_ms + TIERED_BASE_WAIT_MS < clock::unix_ms())
+        });
         let due_bytes = state.log_status.checkpoint_due_bytes;
-        (due_bytes > start_bytes || log.journal.awaits_start() || is_base_due).then_some(false)
+        (due_bytes > start_bytes || log.journal.awaits_start() || is_base_due || needs_images).then_some(false)
     }
 
     pub fn is_shutting_down(&self) -> bool {
@@ -537,7 +544,8 @@ impl PersistenceService {
     fn adjust_throttling(&self, status: &LogStatus, percent_min: u64) {
         let CheckpointTuning { cpu_percent, write_delay_ms, .. } =
             CheckpointTuning::of(status, &self.engine.config.load(), WriteActivity::Heavy);
-        self.checkpoint_cpu_share.set(cpu_percent.max(percent_min));
+        let image_percent = ImageNeed::of(&self.engine, &self.engine.config.load()).percent;
+        self.checkpoint_cpu_share.set(cpu_percent.max(percent_min).max(image_percent));
         let was_delayed = self.engine.persistence.write_delay_ms() > 0;
         if write_delay_ms > 0 && !was_delayed {
             tracing::warn!(
@@ -577,7 +585,10 @@ impl PersistenceService {
         let started_ms = clock::steady_ms();
         let has_new_changes = log.journal.has_new_changes();
         self.state.lock().is_compacted &= !has_new_changes;
+        let config = self.engine.config.load();
+        let need = ImageNeed::of(&self.engine, &config);
         let outcome = log.checkpoint(compact_all, keep_from_ms, &mut pacer);
+        need.on_checkpoint_end(&self.engine, &config);
         if pacer.is_cancelled() {
             // When the server runs again, its first checkpoint moves the remaining records of the journal.
             return outcome.map(drop);

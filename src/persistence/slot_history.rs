@@ -62,7 +62,7 @@ pub fn visit_slot_history<E: From<SlotFault>>(
     journal_records(version, index, slot).try_for_each(visit)
 }
 
-fn journal_records<'a>(
+pub(super) fn journal_records<'a>(
     version: &TablespaceVersion,
     index: &'a SlotIndex,
     slot: SlotId,

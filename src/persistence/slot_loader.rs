@@ -9,20 +9,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::dead_records::DeadRecords;
+use super::images::key_of_image;
 use super::slot_history;
+use super::tiered_slots::EngineTiers;
 use crate::base::key_slot::SlotId;
 use crate::config::LiveConfig;
 use crate::engine::Engine;
+use crate::engine::memory::cooling::Cooler;
 use crate::execution::registry;
 use crate::execution::replay::{ReplayError, Replayer};
-use crate::log::record::record_bytes;
+use crate::log::checkpoint::{NoPacer, TieredSlots};
+use crate::log::record::{Record, record_bytes};
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
-use crate::log::tablespace::TablespaceVersion;
+use crate::log::tablespace::{Tablespace, TablespaceVersion};
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::entry_table::CURSOR_END;
+use crate::store::tiers::{Image, Position};
 
 /// Number of slots that a thread takes at a time.
 const SLOTS_PER_BATCH: usize = 16;
@@ -42,47 +47,51 @@ pub(super) fn scratch_engine(server: &Engine) -> Arc<Engine> {
 /// there are too few databases.
 pub fn load_slots(
     engine: &Arc<Engine>,
-    version: &TablespaceVersion,
+    tablespace: &Tablespace,
     index: &SlotIndex,
     refused: &(dyn Fn(SlotId) -> Option<String> + Sync),
     threads: usize,
 ) -> Result<(), String> {
-    let fatal = Mutex::new(None);
-    let slots: Vec<SlotId> = SlotId::all().collect();
-    let (next, refusals) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                let mut replayer = Replayer::new(engine.clone());
-                let mut buffer = Vec::new();
-                loop {
-                    let first = next.fetch_add(SLOTS_PER_BATCH, Ordering::Relaxed);
-                    let Some(batch) = slots.get(first..) else { break };
-                    version.request_logs(batch.iter().copied().take(SLOTS_PER_BATCH));
-                    for &slot in batch.iter().take(SLOTS_PER_BATCH) {
-                        let loaded = match refused(slot) {
-                            Some(reason) => Err(SlotLoadError::Slot(reason)),
-                            None => load_slot(engine, version, index, slot, &mut replayer, &mut buffer),
-                        };
-                        match loaded {
-                            Ok(()) => {}
-                            Err(SlotLoadError::Slot(reason)) => {
-                                if refusals.fetch_add(1, Ordering::Relaxed) < LOGGED_REFUSALS {
-                                    tracing::error!("Slot {} is refused: {reason}", slot.number());
-                                }
-                                clear_slot(engine, slot);
-                                engine.slots.refuse(slot, &mut engine.keyspace.lock(slot), reason);
-                            }
-                            Err(SlotLoadError::Config(reason)) => {
-                                *fatal.lock() = Some(reason);
-                                return;
-                            }
+    let (fatal, refusals, slots) = (Mutex::new(None), AtomicUsize::new(0), Vec::from_iter(SlotId::all()));
+    let (version, tiers) = (&*tablespace.current(), EngineTiers::new(engine));
+    tiers.iter().for_each(|tiers| tiers.on_publication(tablespace.current(), Vec::new(), &mut NoPacer));
+    let load = |slots: &[SlotId], next: &AtomicUsize, (replayer, buffer): &mut (Replayer, Vec<u8>)| {
+        while let Some(batch) = slots.get(next.fetch_add(SLOTS_PER_BATCH, Ordering::Relaxed)..) {
+            version.request_logs(batch.iter().copied().take(SLOTS_PER_BATCH));
+            for &slot in batch.iter().take(SLOTS_PER_BATCH) {
+                let loaded = match refused(slot) {
+                    Some(reason) => Err(SlotLoadError::Slot(reason)),
+                    None => load_slot(engine, version, index, slot, replayer, buffer),
+                };
+                match loaded {
+                    Ok(()) => {}
+                    Err(SlotLoadError::Slot(reason)) => {
+                        if refusals.fetch_add(1, Ordering::Relaxed) < LOGGED_REFUSALS {
+                            tracing::error!("Slot {} is refused: {reason}", slot.number());
                         }
+                        clear_slot(engine, slot);
+                        engine.slots.refuse(slot, &mut engine.keyspace.lock(slot), reason);
+                    }
+                    Err(SlotLoadError::Config(reason)) => {
+                        *fatal.lock() = Some(reason);
+                        return;
                     }
                 }
-            });
+            }
         }
-    });
+    };
+    // With tiering, values without an image can fill the memory. They get their images between two rounds.
+    let mut states = Vec::from_iter((0..threads).map(|_| (Replayer::new(engine.clone()), Vec::new())));
+    for round in slots.chunks(if tiers.is_some() { threads * SLOTS_PER_BATCH * 2 } else { slots.len() }) {
+        let (next, load) = (&AtomicUsize::new(0), &load);
+        std::thread::scope(|scope| {
+            states.iter_mut().for_each(|state| _ = scope.spawn(move || load(round, next, state)))
+        });
+        if fatal.lock().is_some() {
+            break;
+        }
+        tiers.iter().for_each(|tiers| tiers.make_room_for_load(tablespace));
+    }
     if let Some(others @ 1..) = refusals.into_inner().checked_sub(LOGGED_REFUSALS) {
         tracing::error!("{others} other slots are refused, too. `cairn check` lists them all.");
     }
@@ -140,6 +149,9 @@ pub(super) fn load_slot(
     replayer: &mut Replayer,
     buffer: &mut Vec<u8>,
 ) -> Result<(), SlotLoadError> {
+    if engine.keyspace.has_tiers() {
+        return load_tiered_slot(engine, version, index, slot, replayer, buffer);
+    }
     let (mut sequence, mut dead) = (version.slot_log(slot).last_sequence, None::<DeadRecords>);
     let bytes = loop {
         let (mut number, mut bytes, mut checked_bytes) = (0, 0, 0);
@@ -170,6 +182,54 @@ pub(super) fn load_slot(
         })?;
     };
     engine.keyspace.lock(slot).set_sequence(sequence);
+    engine.persistence.load_progress.loaded_bytes.fetch_add(bytes, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Like [`load_slot`]. The values of the images in the slot log are clean, and become cold if the memory is full.
+fn load_tiered_slot(
+    engine: &Engine,
+    version: &TablespaceVersion,
+    index: &SlotIndex,
+    slot: SlotId,
+    replayer: &mut Replayer,
+    buffer: &mut Vec<u8>,
+) -> Result<(), SlotLoadError> {
+    let (keyspace, config, mut cooler) = (&engine.keyspace, engine.config.load(), Cooler::default());
+    let (mut bytes, mut checked_bytes) = (0, 0);
+    let mut replay = |record: &Record<'_>, is_in_log: bool| {
+        replayer.replay_record(record)?;
+        let length = record_bytes(record.effect.bytes().len()) as u64;
+        if let Some(tiers) = keyspace.tiers().filter(|_| is_in_log)
+            && let Some((key, position)) = key_of_image(record.effect, tiers.limits).zip(Position::new(bytes, length))
+        {
+            let image = Image { db: record.header.database, key: keyspace.hasher().fingerprint(key), position };
+            keyspace.lock(slot).add_images(u64::MAX, [image]);
+        }
+        bytes += length;
+        if bytes >= checked_bytes + BYTES_PER_MEMORY_CHECK {
+            checked_bytes = bytes;
+            cooler.run(engine, &config);
+        }
+        Ok::<(), SlotLoadError>(())
+    };
+    version.visit_log(slot, buffer, |stored| replay(&stored.record, true))?;
+    let stored = version.slot_log(slot).last_sequence;
+    let set_sequence = |sequence| {
+        let mut slot = keyspace.lock(slot);
+        slot.set_sequence(sequence);
+        slot.restamp(stored, sequence);
+    };
+    set_sequence(stored);
+    // The changes from the journal must get higher stamps than those from the slot log.
+    keyspace.lock(slot).set_sequence(stored + 1);
+    let mut last = stored;
+    for record in slot_history::journal_records(version, index, slot) {
+        replay(&record, false)?;
+        last = record.header.sequence;
+    }
+    set_sequence(last);
+    cooler.run(engine, &config);
     engine.persistence.load_progress.loaded_bytes.fetch_add(bytes, Ordering::Relaxed);
     Ok(())
 }

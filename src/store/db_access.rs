@@ -10,6 +10,7 @@ use super::hash::is_expiring_hash;
 use super::other_dbs::ListedKey;
 use super::slot::{DbIndex, NO_EXPIRY_MS, SlotGuard};
 use super::stored_entry::{RemovedEntry, StoredEntry, StoredEntryMut, UnreadableValue};
+use super::tiers::{Position, Write};
 use super::views::KeyChange;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
@@ -264,41 +265,79 @@ impl<'a> DbMut<'a, '_> {
         let change = ChangeGuard;
         let at = self.slot.change_db(self.index, |slot, hasher| slot.insert(self.index, hash, entry, hasher));
         change.complete();
-        self.note_change(at, KeyChange::Inserted);
+        if self.slot.keyspace.notes_changes() {
+            self.slot.note_key(self.index, at, KeyChange::Inserted);
+            self.slot.after_write(self.index, at, Write::Whole, false);
+        }
         at
     }
 
     pub fn remove(&mut self, at: EntryPosition) -> RemovedEntry {
-        self.note_change(at, KeyChange::Removed);
+        self.begin_write(at, Write::Removal);
         let change = ChangeGuard;
         let entry = self.slot.change_db(self.index, |slot, hasher| slot.remove(self.index, at, hasher));
         change.complete();
         RemovedEntry(entry)
     }
 
-    /// Replaces the value or the expiry of an entry, without reading the value.
+    /// Replaces the value of an entry without reading it. `write` can also change the expiry.
     #[inline(always)]
     pub fn overwrite(&mut self, at: EntryPosition, write: impl FnOnce(StoredEntryMut<'_>)) {
-        self.note_change(at, KeyChange::Updated);
+        let noted = self.begin_write(at, Write::Whole);
         self.change_entry(
             at,
             #[inline(always)]
             |entry| write(StoredEntryMut(entry)),
         );
+        self.end_write(at, Write::Whole, noted);
+    }
+
+    #[inline]
+    pub fn set_expiry(&mut self, at: EntryPosition, expiry_ms: Option<u64>) {
+        let noted = self.begin_write(at, Write::Expiry);
+        self.change_entry(at, |entry| entry.set_expiry(expiry_ms));
+        self.end_write(at, Write::Expiry, noted);
     }
 
     /// Changes the value or the expiry of an entry. `edit` must not change the key. After an error, nothing has changed.
     #[inline(always)]
     pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> Result<R, UnreadableValue> {
-        self.note_change(at, KeyChange::Updated);
-        self.rearrange(at, edit)
+        let noted = self.begin_write(at, Write::Edit);
+        let result = self.rearrange(at, edit);
+        self.end_write(at, Write::Edit, noted);
+        result
+    }
+
+    /// Tells the indexes, the views and tiering about a change. Returns `None` if none of them needs this.
+    #[inline(always)]
+    fn begin_write(&mut self, at: EntryPosition, write: Write) -> Option<bool> {
+        self.slot.keyspace.notes_changes().then(|| self.note_write(at, write))
+    }
+
+    #[inline(never)]
+    fn note_write(&mut self, at: EntryPosition, write: Write) -> bool {
+        self.slot.note_key(
+            self.index,
+            at,
+            if write == Write::Removal { KeyChange::Removed } else { KeyChange::Updated },
+        );
+        self.slot.before_write(self.index, at, write)
     }
 
     #[inline(always)]
-    fn note_change(&mut self, at: EntryPosition, change: KeyChange) {
-        if self.slot.keyspace.notes_changes() {
-            self.slot.note_key(self.index, at, change);
+    fn end_write(&mut self, at: EntryPosition, write: Write, noted: Option<bool>) {
+        if let Some(may_be_resident) = noted {
+            self.slot.after_write(self.index, at, write, may_be_resident);
         }
+    }
+
+    /// Replaces an entry by its cold or its loaded form, and returns it.
+    pub(super) fn exchange(&mut self, at: EntryPosition, entry: Entry) -> Entry {
+        self.change_entry(at, |old| std::mem::replace(old, entry))
+    }
+
+    pub(super) fn set_position(&mut self, at: EntryPosition, position: Position) {
+        self.keys().word(at).update(|entry| entry.set_position(position));
     }
 
     /// Like [`DbMut::update`], for an edit that leaves the value and its expiry as they are. It can change their memory.

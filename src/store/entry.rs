@@ -8,7 +8,8 @@
 //! 8    8 bytes  only with HAS_EXPIRY: expiry in Unix milliseconds
 //! ..   key      the key; with LONG_KEY its address and length (16 bytes)
 //! ..   value    the bytes of a string or of a packed collection; with EXTERNAL the address, length and owner of
-//!               these bytes (24 bytes); for a large collection the pointer to it (16 bytes)
+//!               these bytes (24 bytes); for a large collection the pointer to it (16 bytes); for a cold value see
+//!               `entry/cold.rs`
 //! ```
 //! Fields behind the header are not aligned and are read unaligned. The size of the allocation is rounded up to a size
 //! class of the allocator. So a new value is written in place if the entry stays in the same size class. The size of
@@ -19,6 +20,7 @@
 
 #![allow(unsafe_code)]
 
+mod cold;
 mod external;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 
 use super::entry_table::EntryPosition;
+use super::tiers::OpenValues;
 use super::views::{ChangedSlot, KeyChange, OldValue};
 use super::{DbIndex, DbRef, SlotGuard, ValueType};
 use crate::base::hash::KeyHasher;
@@ -30,6 +31,7 @@ pub struct ChangedKeys {
     copied: BTreeSet<(DbIndex, Vec<u8>)>,
     /// True if any key of [`INDEXED_DB`] may have changed.
     pub is_whole_slot: bool,
+    pub(super) open_values: OpenValues,
     slot: ChangedSlot,
 }
 
@@ -79,7 +81,9 @@ impl SlotGuard<'_> {
             if !changes.has_note(db, key, is_indexed) {
                 let mut old = OldValue::of(entry, change);
                 if changes.copied.is_empty() || !changes.copied.contains(&(db, key.to_vec())) {
-                    keyspace.views.copy_if_needed(db, entry, change, &mut old);
+                    if let Some(budget) = keyspace.views.budget_for_copy(db, entry, &old) {
+                        _ = keyspace.with_value(keyspace.id_of(self.slot), entry, |it| old.copy(it, change, &budget));
+                    }
                     changes.copied.extend(old.has_copy().then(|| (db, key.to_vec())));
                 }
                 changes.bytes.extend_from_slice(key);
@@ -130,6 +134,8 @@ impl SlotGuard<'_> {
     #[cold]
     pub(super) fn end_changes(&mut self) {
         self.update_indexes();
-        *self.changed_keys = None;
+        if let Some(changes) = self.changed_keys.take() {
+            self.close_values(&changes.open_values);
+        }
     }
 }

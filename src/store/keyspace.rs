@@ -15,6 +15,7 @@ use super::lhd_clock::LhdTime;
 use super::occupied_slots::OccupiedSlots;
 use super::placement::{CurrentRules, Placement};
 use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard, SlotRef};
+use super::tiers::Tiers;
 use super::views::Views;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::{LOG_SLOT_COUNT, SlotId};
@@ -38,6 +39,7 @@ pub struct Keyspace {
     has_observers: AtomicBool,
     observers: RwLock<Observers>,
     indexer: OnceLock<Arc<dyn KeyIndexer>>,
+    tiers: OnceLock<Box<Tiers>>,
     pub views: Box<Views>,
     /// The packed [`ClockFormat`] of the access clocks.
     clock_format: AtomicU64,
@@ -61,6 +63,7 @@ mod change_flag {
     pub const INDEXED: u8 = 4;
     /// A query has selected time series by their labels.
     pub const SERIES: u8 = 8;
+    pub const TIERED: u8 = 16;
 }
 
 /// The installed observers.
@@ -131,6 +134,7 @@ impl Keyspace {
             has_observers: AtomicBool::new(false),
             observers: RwLock::default(),
             indexer: OnceLock::new(),
+            tiers: OnceLock::new(),
             views: Box::default(),
             clock_format: AtomicU64::new(ClockFormat::Lru.pack()),
             lhd_time: Box::default(),
@@ -211,6 +215,23 @@ impl Keyspace {
         self.set_change_flag(change_flag::INDEXED, is_indexed);
     }
 
+    /// Turns tiering on, unless it is on. The keyspace must then be empty.
+    pub fn enable_tiers(&self, new: impl FnOnce() -> Tiers) {
+        self.tiers.get_or_init(|| Box::new(new()));
+        self.set_change_flag(change_flag::TIERED, true);
+    }
+
+    /// Is faster than [`Keyspace::tiers`].
+    #[inline(always)]
+    pub fn has_tiers(&self) -> bool {
+        self.change_flags.load(Ordering::Relaxed) & change_flag::TIERED != 0
+    }
+
+    #[inline]
+    pub fn tiers(&self) -> Option<&Tiers> {
+        self.tiers.get().map(Box::as_ref)
+    }
+
     /// Lets the guards note each change of a time series. A command that is running can have changes without notes.
     pub fn begin_notes_of_series(&self) {
         self.set_change_flag(change_flag::SERIES, true);
@@ -223,7 +244,8 @@ impl Keyspace {
     /// Returns true if the guards may need to note a changed key.
     #[inline(always)]
     pub(super) fn notes_changes(&self) -> bool {
-        self.change_flags.load(Ordering::Relaxed) & (change_flag::INDEXED | change_flag::SERIES) != 0
+        self.change_flags.load(Ordering::Relaxed) & (change_flag::INDEXED | change_flag::SERIES | change_flag::TIERED)
+            != 0
     }
 
     pub(super) fn is_indexed(&self) -> bool {

@@ -52,6 +52,7 @@ pub mod spin_lock;
 pub mod stored_entry;
 pub mod stream;
 pub mod suggestions;
+pub mod tiers;
 mod value_facts;
 pub mod value_reader;
 pub mod vector_set;

@@ -22,27 +22,39 @@ impl<'k> SlotGuard<'k> {
 
     /// Removes the database with all its keys and returns it.
     pub fn take_db(&mut self, index: DbIndex) -> Db {
+        self.before_taken_db(index);
+        self.take_table(index)
+    }
+
+    fn take_table(&mut self, index: DbIndex) -> Db {
         self.note_replaced_db(index);
         self.change_db(index, |slot, _| slot.take_keys(index))
     }
 
     /// Removes all databases and returns them.
     pub fn take_all_dbs(&mut self) -> Vec<(DbIndex, Db)> {
+        self.forget_open_swaps();
         let indexes: Vec<DbIndex> = self.dbs().map(|(index, _)| index).collect();
         indexes.into_iter().map(|index| (index, self.take_db(index))).collect()
     }
 
     /// Stores `db` in place of a database that was taken.
     pub fn put_db(&mut self, index: DbIndex, db: Db) {
+        self.put_table(index, db);
+        self.after_put_db(index);
+    }
+
+    fn put_table(&mut self, index: DbIndex, db: Db) {
         self.change_db(index, |slot, hasher| slot.put_keys(index, db, hasher));
         self.note_replaced_db(index);
     }
 
     pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex) {
         if first != second {
-            let (from_first, from_second) = (self.take_db(first), self.take_db(second));
-            self.put_db(first, from_second);
-            self.put_db(second, from_first);
+            let (from_first, from_second) = (self.take_table(first), self.take_table(second));
+            self.put_table(first, from_second);
+            self.put_table(second, from_first);
+            self.after_swap(first, second);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Entries as their table gives them out: with their key, type and expiry, but without their value.
 //!
-//! [`StoredEntry::load`] is the only way from a table to a value, and it can fail. The methods that change a value in
+//! [`StoredEntry::load`] is the only way from a table to a value. It fails for a cold value (`tiers/`). The methods that change a value in
 //! place call it, too. So each reader must handle [`UnreadableValue`], and must never take it for a missing key. A key
 //! with such a value can still be listed, expired, replaced and removed.
 
@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::collection::PrefetchHint;
 use super::shared_string::SharedString;
+use super::tiers::Position;
 use super::{Entry, EntryRef, StringEncoding, ValueType};
 
 /// In unit tests, the value of each key with this expiry is unreadable.
@@ -24,6 +25,12 @@ impl fmt::Display for UnreadableValue {
 }
 
 impl std::error::Error for UnreadableValue {}
+
+impl From<UnreadableValue> for std::io::Error {
+    fn from(error: UnreadableValue) -> std::io::Error {
+        std::io::Error::other(error)
+    }
+}
 
 /// An entry of a table, borrowed for reading.
 #[derive(Clone, Copy)]
@@ -47,10 +54,17 @@ impl<'a> StoredEntry<'a> {
         if self.expiry_ms() == Some(UNREADABLE_EXPIRY_MS) {
             return Err(UnreadableValue);
         }
-        Ok(self.0)
+        if self.is_cold() { Err(UnreadableValue) } else { Ok(self.0) }
+    }
+
+    /// Returns the position of a cold value.
+    #[inline(always)]
+    pub fn position(self) -> Option<Position> {
+        self.is_cold().then(|| self.0.position())
     }
 
     without_value! {
+        fn is_cold() -> bool;
         fn key() -> &'a [u8];
         fn has_key(key: &[u8]) -> bool;
         fn value_type() -> ValueType;
@@ -68,10 +82,16 @@ impl<'a> StoredEntry<'a> {
         fn prefetch_collection();
     }
 
-    /// See [`super::LargeCollection::prefetch_step`]. The value must be large.
+    /// See [`super::LargeCollection::prefetch_step`]. Returns false if the value is not large.
     #[inline(always)]
     pub fn prefetch_step(self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {
-        self.0.large_collection().prefetch_step(hint, step)
+        self.is_large() && self.0.large_collection().prefetch_step(hint, step)
+    }
+}
+
+impl<'a> From<EntryRef<'a>> for StoredEntry<'a> {
+    fn from(entry: EntryRef<'a>) -> StoredEntry<'a> {
+        StoredEntry(entry)
     }
 }
 

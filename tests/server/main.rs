@@ -80,6 +80,7 @@ mod strings;
 mod support;
 mod takeovers;
 mod text;
+mod tiering;
 mod tls;
 mod tool;
 mod transactions;

@@ -46,4 +46,24 @@ impl KeyHasher {
         hasher.write(key);
         hasher.finish()
     }
+
+    pub fn fingerprint(&self, key: &[u8]) -> Fingerprint {
+        let hash = self.hash(key);
+        let mut check = self.0.build_hasher();
+        check.write_u64(hash);
+        check.write(key);
+        Fingerprint([(hash >> 32) as u32, hash as u32, check.finish() as u32])
+    }
+}
+
+/// Stands for a key: its hash, and 32 bits of a second one. Two keys of a slot never have the same 96 bits in
+/// practice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fingerprint([u32; 3]);
+
+impl Fingerprint {
+    /// Returns the result of [`KeyHasher::hash`].
+    pub fn hash(self) -> u64 {
+        u64::from(self.0[0]) << 32 | u64::from(self.0[1])
+    }
 }

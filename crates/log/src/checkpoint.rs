@@ -21,6 +21,7 @@
 mod helpers;
 mod large_slots;
 mod small_slots;
+mod tiered_slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,6 +33,7 @@ use self::helpers::Helpers;
 use self::large_slots::{Base, SlotJob};
 pub use self::large_slots::{BaseMoment, LiveSlots};
 use self::small_slots::{SlotPlan, SlotRewriter, SlotRules};
+pub use self::tiered_slots::{ImageMoment, ImagePlace, Replacement, SlotImages, TieredSlots, append_images};
 use super::compaction::{EffectClassifier, HistoryRebuilder, LiveKeyCounter, RawRecord};
 use super::journal::{Journal, JournalHeads};
 use super::journal_health::{JournalError, is_disk_full};
@@ -169,7 +171,7 @@ impl CheckpointOutcome {
     /// Counts an append that wrote `records` of the `pending` records.
     fn count_append(&mut self, pending: u64, records: u64, bytes: u64) {
         self.records += pending;
-        self.superseded += pending - records;
+        self.superseded += pending.saturating_sub(records);
         self.appended_bytes += bytes;
         self.appended_slots += 1;
     }
@@ -263,8 +265,9 @@ impl Checkpointer {
         hasher: KeyHasher,
     ) -> Checkpointer {
         let new_rebuilder = Box::new(move || Box::new(new_rebuilder()) as Box<dyn HistoryRebuilder>);
+        let (live_slots, large_slot_bytes, tiered_slots) = (None, u64::MAX, None);
         let rules =
-            SlotRules { classifier, new_rebuilder, key_counter, hasher, live_slots: None, large_slot_bytes: u64::MAX };
+            SlotRules { classifier, new_rebuilder, key_counter, hasher, live_slots, large_slot_bytes, tiered_slots };
         let rewriter = SlotRewriter::new(&rules);
         Checkpointer {
             tablespace,
@@ -292,6 +295,21 @@ impl Checkpointer {
         self
     }
 
+    /// Turns tiering on or off. It needs [`Checkpointer::with_live_slots`].
+    pub fn with_tiered_slots(mut self, tiered_slots: Option<impl TieredSlots + 'static>) -> Checkpointer {
+        let rules = Arc::get_mut(&mut self.rules).expect("no checkpoint runs");
+        rules.tiered_slots = tiered_slots.map(|slots| Box::new(slots) as _);
+        self
+    }
+
+    /// Frees the space of the bases that wait. This must happen before the live data set is loaded again.
+    pub fn abandon_bases(&mut self) {
+        if !self.waiting_bases.is_empty() {
+            let mut batch = self.tablespace.start_batch();
+            std::mem::take(&mut self.waiting_bases).into_values().for_each(|base| batch.abandon(base.log));
+        }
+    }
+
     /// Runs a checkpoint. Afterwards the caller must release `releasable_segments` and call
     /// [`Tablespace::free_unused_space`]. After an error, the slot logs keep the changes that were already published,
     /// and the checkpoint can be repeated. If the pacer cancels the checkpoint, the error is `Interrupted`.
@@ -303,10 +321,9 @@ impl Checkpointer {
     ) -> io::Result<CheckpointOutcome> {
         let outcome = self.move_records(options, source, pacer);
         self.has_lacked_space = outcome.as_ref().map_or_else(is_disk_full, CheckpointOutcome::has_space_problem);
-        if outcome.is_err() && !self.waiting_bases.is_empty() {
+        if outcome.is_err() {
             // Their bytes may not be durable.
-            let mut batch = self.tablespace.start_batch();
-            std::mem::take(&mut self.waiting_bases).into_values().for_each(|base| batch.abandon(base.log));
+            self.abandon_bases();
         }
         // The buffers would count as data until the next checkpoint.
         self.rewriter.free_buffers(&self.rules);
@@ -327,12 +344,13 @@ impl Checkpointer {
         source.sync()?;
         let mut batch = tablespace.start_batch();
         batch.scarce_space = source.scarce_space();
-        let mut outcome = CheckpointOutcome::default();
+        let (mut outcome, mut images, tiered) =
+            (CheckpointOutcome::default(), Vec::new(), rules.tiered_slots.as_deref());
         let damaged = options.segments.iter().filter(|segment| segment.is_damaged());
         let mut blocked_segments: BTreeSet<u64> = damaged.map(|segment| segment.number()).collect();
         std::thread::scope(|scope| {
             let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
-            let mut helpers = Helpers::start(scope, pacer.helper_count(), work);
+            let mut helpers = Helpers::start(scope, if tiered.is_some() { 0 } else { pacer.helper_count() }, work);
             let mut publish_bytes = source.publish_bytes();
             for slot in SlotId::all_in_log() {
                 if pacer.is_cancelled() {
@@ -350,12 +368,16 @@ impl Checkpointer {
                     // The second attempt finds the problem again, and handles it.
                     Some(Err(CheckpointSlotError::Problem(_))) | None => {
                         let log = batch.base_version().slot_log(slot);
-                        if !has_work(&index, slot, log, options) && !self.waiting_bases.contains_key(&slot) {
+                        if !has_work(&index, slot, log, options)
+                            && !self.waiting_bases.contains_key(&slot)
+                            && !rules.tiered(slot).is_some_and(|tiered| tiered.has_changed_values(slot))
+                        {
                             continue;
                         }
                         PendingRecords::find(&index, slot, log.last_sequence).map_err(Into::into).and_then(|pending| {
                             let (pending, batch, outcome, pacer) = (&pending, &mut batch, &mut outcome, &mut *pacer);
-                            self.checkpoint_slot(&mut SlotJob { slot, pending, options, batch, outcome, pacer })
+                            let images = &mut images;
+                            self.checkpoint_slot(&mut SlotJob { slot, pending, options, batch, outcome, images, pacer })
                         })
                     }
                 };
@@ -372,7 +394,13 @@ impl Checkpointer {
                 // The space of replaced logs can be freed only after a publication. So a checkpoint publishes often if
                 // the disk has little space.
                 if batch.added_bytes() >= publish_bytes {
-                    batch.publish(source.journal_bounds(&[]), &mut || pacer.pause())?;
+                    tiered_slots::publish(
+                        &mut batch,
+                        source.journal_bounds(&[]),
+                        tiered,
+                        std::mem::take(&mut images),
+                        pacer,
+                    )?;
                     (publish_bytes, batch.scarce_space) = (source.publish_bytes(), source.scarce_space());
                 }
             }
@@ -380,7 +408,7 @@ impl Checkpointer {
         })?;
         let releasable: Vec<Arc<Segment>> =
             options.segments.iter().filter(|segment| !blocked_segments.contains(&segment.number())).cloned().collect();
-        batch.publish(source.journal_bounds(&releasable), &mut || pacer.pause())?;
+        tiered_slots::publish(&mut batch, source.journal_bounds(&releasable), tiered, images, pacer)?;
         outcome.releasable_segments = releasable;
         outcome.waiting_base_ms = self.waiting_bases.values().map(|base| base.moment.time_ms).min();
         Ok(outcome)
@@ -395,10 +423,11 @@ impl Checkpointer {
             // succeeds even if the log is damaged. Then the journal segments can still be released.
             Err(CheckpointSlotError::Problem(problem)) => job.outcome.problems.push(problem),
         }
-        if job.pending.count == 0 {
+        let tiered = self.rules.tiered(job.slot);
+        if job.pending.count == 0 && !tiered.is_some_and(|tiered| tiered.has_changed_values(job.slot)) {
             return Ok(());
         }
-        if job.pending.bytes > self.rules.large_slot_bytes {
+        if job.pending.bytes > self.rules.large_slot_bytes || tiered.is_some() {
             return self.append_to_large_slot(job);
         }
         let start = job.batch.buffer().len();
@@ -431,9 +460,14 @@ impl Checkpointer {
     }
 }
 
-/// Begins to load the logs that will be compacted, for `first` and the slots after it.
+/// Begins to load what the checkpoint needs of the logs, for `first` and the slots after it.
 fn request_logs(version: &TablespaceVersion, work: helpers::Work<'_>, first: SlotId) {
     let slots = (first.number()..).take(REQUESTED_SLOTS).filter_map(SlotId::new);
+    if work.rules.tiered_slots.is_some() {
+        return slots
+            .filter(|slot| work.index.totals(*slot).records > 0)
+            .for_each(|slot| version.request_last_page(slot));
+    }
     version.request_logs(slots.filter(|slot| {
         let log = version.slot_log(*slot);
         let pending = PendingRecords::find(work.index, *slot, log.last_sequence);

@@ -14,7 +14,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use memmap2::{MmapOptions, MmapRaw};
 use rustix::fs::{Advice, AtFlags, Dir, FallocateFlags, FileType, Mode, OFlags};
@@ -90,7 +90,7 @@ impl Disk {
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn StorageFile>> {
-        Ok(Arc::new(DiskFile { file: self.open_at(name, flags)?, is_writable: self.is_writable }))
+        Ok(Arc::new(DiskFile::new(self.open_at(name, flags)?, self.is_writable)))
     }
 
     fn space(&self) -> io::Result<Space> {
@@ -172,7 +172,7 @@ impl Storage for Disk {
     }
 
     fn create_temporary(&self) -> io::Result<Arc<dyn StorageFile>> {
-        Ok(Arc::new(DiskFile { file: self.create_unnamed()?, is_writable: true }))
+        Ok(Arc::new(DiskFile::new(self.create_unnamed()?, true)))
     }
 
     fn file_names(&self) -> io::Result<Vec<String>> {
@@ -215,9 +215,22 @@ impl Storage for Disk {
 struct DiskFile {
     file: File,
     is_writable: bool,
+    /// The same file with `O_DIRECT`, or `None` if its file system refuses this.
+    direct: OnceLock<Option<File>>,
 }
 
 impl DiskFile {
+    fn new(file: File, is_writable: bool) -> DiskFile {
+        DiskFile { file, is_writable, direct: OnceLock::new() }
+    }
+
+    fn open_direct(&self) -> Option<File> {
+        let (path, flags) = (format!("/proc/self/fd/{}", self.file.as_raw_fd()), OFlags::DIRECT | OFlags::CLOEXEC);
+        let file = File::from(rustix::fs::open(path, OFlags::RDONLY | flags, Mode::empty()).ok()?);
+        // Some file systems refuse only the reads.
+        read_direct(&file, &mut [0], 0).is_ok().then_some(file)
+    }
+
     fn offsets(range: &Range<u64>) -> (libc::off_t, libc::off_t) {
         (range.start as libc::off_t, range.end.saturating_sub(range.start) as libc::off_t)
     }
@@ -233,6 +246,21 @@ impl DiskFile {
     }
 }
 
+/// Reads from a file with `O_DIRECT`, which needs whole blocks and an aligned buffer.
+fn read_direct(file: &File, into: &mut [u8], at: u64) -> io::Result<()> {
+    const BLOCK_BYTES: usize = 4096;
+    const STEP_BYTES: usize = 1 << 20;
+    let mut memory = vec![0; into.len().min(STEP_BYTES) + 3 * BLOCK_BYTES];
+    let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
+    for (piece, at) in into.chunks_mut(STEP_BYTES).zip((at..).step_by(STEP_BYTES)) {
+        let skipped = (at % BLOCK_BYTES as u64) as usize;
+        let blocks = &mut memory[aligned..][..(skipped + piece.len()).next_multiple_of(BLOCK_BYTES)];
+        let count = rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut *blocks, at - skipped as u64))?;
+        piece.copy_from_slice(blocks[..count].get(skipped..skipped + piece.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
+    }
+    Ok(())
+}
+
 impl StorageFile for DiskFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
@@ -244,6 +272,13 @@ impl StorageFile for DiskFile {
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
         self.file.read_exact_at(into, at)
+    }
+
+    fn read_uncached(&self, into: &mut [u8], at: u64) -> io::Result<()> {
+        match self.direct.get_or_init(|| self.open_direct()) {
+            Some(direct) => read_direct(direct, into, at),
+            None => self.read_at(into, at),
+        }
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {

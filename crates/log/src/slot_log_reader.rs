@@ -4,8 +4,8 @@
 //! checksum, slot, sequence number and padding. After the last record it checks the number of records and the checksum
 //! of the log. The first fault ends the iteration with a [`SlotFault`], which contains the position.
 //!
-//! Sequence numbers ascend. They can repeat only in the compacted part of the log. There, compaction replaces a group
-//! of records with new records. Each new record gets the last sequence number of the group.
+//! Sequence numbers never fall. They repeat if compaction has replaced a group of records by new ones, and in the images
+//! of tiering.
 
 use std::fmt;
 
@@ -221,10 +221,7 @@ impl<'a> LogCheck<'a> {
         if header.kind != RecordKind::Effect || header.slot != Some(self.slot) {
             return Err(SlotFaultCause::WrongSlot(header.slot));
         }
-        let in_base = (self.offset as u64) < log.compacted_bytes;
-        if header.sequence < self.last_sequence
-            || header.sequence == self.last_sequence && !(in_base && self.record_count > 0)
-        {
+        if header.sequence < self.last_sequence.max(1) {
             return Err(SlotFaultCause::WrongOrder { previous: self.last_sequence, found: header.sequence });
         }
         if header.sequence > log.last_sequence {

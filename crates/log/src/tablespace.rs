@@ -203,6 +203,37 @@ impl TablespaceVersion {
         self.read_range(slot, 0..self.slot_log(slot).bytes, buffer)
     }
 
+    /// Returns the extents with bytes of a range of a log, each with the offset in its file and the length of these bytes.
+    fn pieces(&self, slot: SlotId, range: Range<u64>) -> impl Iterator<Item = (&Extent, u64, u64)> + Clone {
+        let pieces = self.slot_log(slot).extents.iter().scan(0, move |end, extent| {
+            let start = std::mem::replace(end, *end + extent.bytes());
+            let (from, to) = (range.start.max(start), range.end.min(*end));
+            Some((extent, extent.offset_bytes() + from - start, to.saturating_sub(from)))
+        });
+        pieces.filter(|(_, _, bytes)| *bytes > 0)
+    }
+
+    /// Returns a part of the log of a slot, and bypasses the page cache. Bytes after the end of the log are zeros.
+    pub fn read_uncached(&self, slot: SlotId, range: Range<u64>) -> Result<Vec<u8>, SlotFault> {
+        let (mut buffer, mut at) = (vec![0; (range.end - range.start) as usize], 0);
+        for (extent, offset, bytes) in self.pieces(slot, range.start..range.end.min(self.slot_log(slot).bytes)) {
+            let (file, into) = (&self.usable_file(slot, *extent)?.file, &mut buffer[at..at + bytes as usize]);
+            file.read_uncached(into, offset).map_err(|error| io_fault(slot, extent, &error))?;
+            at += bytes as usize;
+        }
+        Ok(buffer)
+    }
+
+    /// Begins to load the page with the end of a log. Otherwise an append would wait for it.
+    pub(super) fn request_last_page(&self, slot: SlotId) {
+        let bytes = self.slot_log(slot).bytes;
+        for (extent, offset, bytes) in self.pieces(slot, bytes - bytes % UNIT_BYTES..bytes) {
+            self.usable_file(slot, *extent)
+                .into_iter()
+                .for_each(|open| open.file.request_pages(offset..offset + bytes));
+        }
+    }
+
     /// Reads a part of the log of a slot into `buffer`. The range must be within the log.
     pub(super) fn read_range<'a>(
         &self,
@@ -213,19 +244,7 @@ impl TablespaceVersion {
         if range.is_empty() {
             return Ok(&[]);
         }
-        let failed = |extent: &Extent, error: io::Error| SlotFault {
-            slot,
-            file: tablespace_file_name(extent.file),
-            offset: extent.offset_bytes(),
-            cause: SlotFaultCause::Io(error.to_string()),
-        };
-        // The extents with bytes of the range, each with the offset in its file and the length of these bytes.
-        let used = self.slot_log(slot).extents.iter().scan(0, |end, extent| {
-            let start = std::mem::replace(end, *end + extent.bytes());
-            let (from, to) = (range.start.max(start), range.end.min(*end));
-            Some((extent, extent.offset_bytes() + from - start, to.saturating_sub(from)))
-        });
-        let used = used.filter(|(_, _, bytes)| *bytes > 0);
+        let (used, failed) = (self.pieces(slot, range.clone()), |extent, error| io_fault(slot, extent, &error));
         // Checked before the allocation, so that a wrong length allocates no memory.
         for (extent, offset, bytes) in used.clone() {
             let file = self.usable_file(slot, *extent)?;
@@ -246,6 +265,11 @@ impl TablespaceVersion {
         }
         Ok(buffer)
     }
+}
+
+fn io_fault(slot: SlotId, extent: &Extent, error: &io::Error) -> SlotFault {
+    let cause = SlotFaultCause::Io(error.to_string());
+    SlotFault { slot, file: tablespace_file_name(extent.file), offset: extent.offset_bytes(), cause }
 }
 
 /// Extents that are no longer used, but that older versions may still read.

@@ -131,13 +131,14 @@ fn find_moves(
     changed: &Rule,
     rules: &Rules,
 ) -> Result<Vec<KeyMove>, ReplyError> {
-    let (mut moves, mut loaded, hasher) = (Vec::new(), Ok(()), keyspace.shared_keyspace().hasher());
+    let shared = keyspace.shared_keyspace();
+    let (mut moves, mut loaded, hasher) = (Vec::new(), Ok(()), shared.hasher());
     let (db, mut cursor) = (keyspace.slots.slot(from).db_or_empty(changed.db), 0);
     while cursor < CURSOR_END {
         cursor = db.scan(cursor as u32, hasher, |entry| {
             let to = entry.key().starts_with(&changed.prefix).then(|| rules.placement(changed.db).slot(entry.key()));
             if let Some(to) = to.filter(|to| *to != from) {
-                loaded = loaded.and(entry.load().map(drop));
+                loaded = loaded.and(shared.with_value(from, entry, |_| ()));
                 moves.push(KeyMove { key: entry.key().to_vec(), to });
             }
         });

@@ -77,6 +77,7 @@ impl<'a> SortPattern<'a> {
         if cx.lacks_copy_of(&key) {
             return Ok(None);
         }
+        cx.keyspace.release_loaded_values();
         let Some(entry) = cx.keyspace.read(&key) else {
             return cx.engine().slots.require_intact(cx.keyspace.placement().slot(&key)).map(|()| None);
         };

@@ -116,7 +116,11 @@ impl<'a> QueryInstant<'a> {
         key: (SlotId, DbIndex, &[u8]),
         read: impl FnOnce(Option<EntryRef<'_>>) -> (R, Use),
     ) -> Result<R, Stop> {
-        self.with_key(access, key, |present| match present.map(StoredEntry::load).transpose().map(read) {
+        let read = |present: Option<StoredEntry<'_>>| match present {
+            Some(entry) => self.engine.keyspace.with_value(key.0, entry, |entry| read(Some(entry))),
+            None => Ok(read(None)),
+        };
+        self.with_key(access, key, |present| match read(present) {
             Ok((result, key_use)) => (Ok(result), key_use),
             Err(error) => (Err(Stop::Failed(error.into())), Use::Ignored),
         })?

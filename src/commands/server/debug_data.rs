@@ -18,10 +18,10 @@ use crate::types::{digest, redis_digest};
 
 /// Calls `read` with the entry of `key`, even if it has expired. Fails if there is no entry, or its slot is refused.
 fn with_entry<R>(cx: &mut Cx<'_>, key: &[u8], read: impl FnOnce(EntryRef<'_>) -> R) -> Result<R, ReplyError> {
-    let (location, db) = (cx.keyspace.locate(key), cx.keyspace.db);
+    let (location, db, keyspace) = (cx.keyspace.locate(key), cx.keyspace.db, cx.keyspace.shared_keyspace());
     let found = cx.keyspace.slots.with_slot(location.slot, |slot| {
         let db = slot.db(db)?;
-        db.find(location.hash, key).map(|at| db.entry(at).load().map(read))
+        db.find(location.hash, key).map(|at| keyspace.with_value(location.slot, db.entry(at), read))
     });
     cx.engine().slots.require_intact(location.slot)?;
     Ok(found.ok_or(ReplyError::NoSuchKey)??)
@@ -74,7 +74,8 @@ pub fn log_size(cx: &mut Cx<'_>, key: &[u8], encoding: &str, name: &str) -> Comm
 /// DEBUG DIGEST. Ignores expired keys that are not removed yet.
 pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
     let now_ms = cx.keyspace.now_ms();
-    let hasher = cx.engine().keyspace.hasher();
+    let keyspace = cx.keyspace.shared_keyspace();
+    let hasher = keyspace.hasher();
     let (mut whole, mut outcome) = (Digest::default(), Ok(()));
     for id in SlotId::all() {
         cx.keyspace.slots.with_slot(id, |slot| {
@@ -83,8 +84,8 @@ pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
                 while !db.is_empty() && cursor < CURSOR_END {
                     cursor = db.scan(cursor as u32, hasher, |entry| {
                         if !entry.is_expired(now_ms) {
-                            outcome =
-                                outcome.and(entry.load()).map(|entry| whole.combine(digest::of_entry(index, entry)));
+                            outcome = outcome
+                                .and(keyspace.with_value(id, entry, |it| whole.combine(digest::of_entry(index, it))));
                         }
                     });
                 }

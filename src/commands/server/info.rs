@@ -63,6 +63,7 @@ static SECTIONS: &[Section] = &[
     section("clients", Shown::ByDefault, clients),
     section("memory", Shown::ByDefault, memory),
     section("persistence", Shown::ByDefault, persistence),
+    section("tiering", Shown::WithAll, super::info_tiering::tiering),
     section("threads", Shown::ByDefault, info_extras::threads),
     section("stats", Shown::ByDefault, stats),
     section("replication", Shown::ByDefault, replication),

@@ -77,14 +77,14 @@ pub static ROWS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
-    row("exists", -2, READONLY | FAST, KEYSPACE, generic::exists)
+    row("exists", -2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, generic::exists)
         .spread(Spread::Split(Merge::Sum))
         .doc("1.0.0", "Counts how many of the keys exist.", "O(N), N: keys")
         .history(&[("3.0.3", "Takes several keys.")])
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RO)])
         .args(&[key("key", 0).multiple()]),
-    row("expire", -3, WRITE | FAST, KEYSPACE, expire::expire)
+    row("expire", -3, WRITE | FAST | IGNORES_VALUES, KEYSPACE, expire::expire)
         .doc("1.0.0", "Sets how many seconds a key has left to live.", "O(1)")
         .history(&[("7.0.0", "Conditions `NX`, `XX`, `GT`, `LT`.")])
         .keys(&[key_at(1, RW | UPDATE)])
@@ -95,7 +95,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .since("7.0.0")
                 .optional(),
         ]),
-    row("expireat", -3, WRITE | FAST, KEYSPACE, expire::expireat)
+    row("expireat", -3, WRITE | FAST | IGNORES_VALUES, KEYSPACE, expire::expireat)
         .doc("1.2.0", "Sets the second at which a key expires, as a Unix time.", "O(1)")
         .history(&[("7.0.0", "Conditions `NX`, `XX`, `GT`, `LT`.")])
         .keys(&[key_at(1, RW | UPDATE)])
@@ -106,7 +106,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .since("7.0.0")
                 .optional(),
         ]),
-    row("expiretime", 2, READONLY | FAST, KEYSPACE, expire::expiretime)
+    row("expiretime", 2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, expire::expiretime)
         .doc("7.0.0", "Returns the second at which a key expires, as a Unix time.", "O(1)")
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
@@ -160,13 +160,13 @@ pub static ROWS: &[CommandSpec] = &[
             .tips(&["nondeterministic_output"])
             .keys(&[key_at(2, RO)])
             .args(&[key("key", 0)]),
-        row("freq", 3, READONLY, KEYSPACE, object::freq)
+        row("freq", 3, READONLY | IGNORES_VALUES, KEYSPACE, object::freq)
             .doc("4.0.0", "Returns the logarithmic access counter of a value.", "O(1)")
             .tips(&["nondeterministic_output"])
             .keys(&[key_at(2, RO)])
             .args(&[key("key", 0)]),
         row("help", 2, LOADING | STALE, KEYSPACE, object::help).doc("6.2.0", "Lists the subcommands.", "O(1)"),
-        row("idletime", 3, READONLY, KEYSPACE, object::idletime)
+        row("idletime", 3, READONLY | IGNORES_VALUES, KEYSPACE, object::idletime)
             .doc("2.2.3", "Returns the seconds since a value was last used.", "O(1)")
             .tips(&["nondeterministic_output"])
             .keys(&[key_at(2, RO)])
@@ -177,11 +177,11 @@ pub static ROWS: &[CommandSpec] = &[
             .keys(&[key_at(2, RO)])
             .args(&[key("key", 0)]),
     ]),
-    row("persist", 2, WRITE | FAST, KEYSPACE, expire::persist)
+    row("persist", 2, WRITE | FAST | IGNORES_VALUES, KEYSPACE, expire::persist)
         .doc("2.2.0", "Removes the expiry of a key.", "O(1)")
         .keys(&[key_at(1, RW | UPDATE)])
         .args(&[key("key", 0)]),
-    row("pexpire", -3, WRITE | FAST, KEYSPACE, expire::pexpire)
+    row("pexpire", -3, WRITE | FAST | IGNORES_VALUES, KEYSPACE, expire::pexpire)
         .doc("2.6.0", "Sets how many milliseconds a key has left to live.", "O(1)")
         .history(&[("7.0.0", "Conditions `NX`, `XX`, `GT`, `LT`.")])
         .keys(&[key_at(1, RW | UPDATE)])
@@ -192,7 +192,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .since("7.0.0")
                 .optional(),
         ]),
-    row("pexpireat", -3, WRITE | FAST, KEYSPACE, expire::pexpireat)
+    row("pexpireat", -3, WRITE | FAST | IGNORES_VALUES, KEYSPACE, expire::pexpireat)
         .doc("2.6.0", "Sets the millisecond at which a key expires, as a Unix time.", "O(1)")
         .history(&[("7.0.0", "Conditions `NX`, `XX`, `GT`, `LT`.")])
         .keys(&[key_at(1, RW | UPDATE)])
@@ -203,11 +203,11 @@ pub static ROWS: &[CommandSpec] = &[
                 .since("7.0.0")
                 .optional(),
         ]),
-    row("pexpiretime", 2, READONLY | FAST, KEYSPACE, expire::pexpiretime)
+    row("pexpiretime", 2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, expire::pexpiretime)
         .doc("7.0.0", "Returns the millisecond at which a key expires, as a Unix time.", "O(1)")
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
-    row("pttl", 2, READONLY | FAST, KEYSPACE, expire::pttl)
+    row("pttl", 2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, expire::pttl)
         .doc("2.6.0", "Returns how many milliseconds a key has left to live.", "O(1)")
         .history(&[("2.8.0", "-2 for a key that does not exist.")])
         .tips(&["nondeterministic_output"])
@@ -283,19 +283,19 @@ pub static ROWS: &[CommandSpec] = &[
         .needs_all_slots_if(sort::reads_other_keys)
         .reaches_other_slots_if(sort::reaches_other_slots)
         .args(&[key("key", 0), SORT_BY, SORT_LIMIT, SORT_GET, SORT_ORDER, word("sorting", "ALPHA").optional()]),
-    row("touch", -2, READONLY | FAST, KEYSPACE, generic::touch)
+    row("touch", -2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, generic::touch)
         .spread(Spread::Split(Merge::Sum))
         .doc("3.2.1", "Marks keys as just used and counts those that exist.", "O(N), N: keys")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(&[keys_from(1, 1, RO)])
         .args(&[key("key", 0).multiple()]),
-    row("ttl", 2, READONLY | FAST, KEYSPACE, expire::ttl)
+    row("ttl", 2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, expire::ttl)
         .doc("1.0.0", "Returns how many seconds a key has left to live.", "O(1)")
         .history(&[("2.8.0", "-2 for a key that does not exist.")])
         .tips(&["nondeterministic_output"])
         .keys(&[key_at(1, RO | ACCESS)])
         .args(&[key("key", 0)]),
-    row("type", 2, READONLY | FAST, KEYSPACE, generic::type_of)
+    row("type", 2, READONLY | FAST | IGNORES_VALUES, KEYSPACE, generic::type_of)
         .doc("1.0.0", "Returns the type of the value at a key.", "O(1)")
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),

@@ -41,11 +41,17 @@ pub static ROWS: &[CommandSpec] = &[
         "Stops watching all keys.",
         "O(1)",
     ),
-    row("watch", -2, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY | NEVER_QUEUED, TRANSACTION, transactions::watch)
-        .spread(Spread::Watch)
-        // A busy script may hold the slots of the keys.
-        .refused_if(restriction::BUSY_SCRIPT, |_| true)
-        .doc("2.2.0", "Makes the next EXEC fail if one of these keys changes.", "O(1) for each key")
-        .keys(&[keys_from(1, 1, RO)])
-        .args(&[key("key", 0).multiple()]),
+    row(
+        "watch",
+        -2,
+        NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY | NEVER_QUEUED | IGNORES_VALUES,
+        TRANSACTION,
+        transactions::watch,
+    )
+    .spread(Spread::Watch)
+    // A busy script may hold the slots of the keys.
+    .refused_if(restriction::BUSY_SCRIPT, |_| true)
+    .doc("2.2.0", "Makes the next EXEC fail if one of these keys changes.", "O(1) for each key")
+    .keys(&[keys_from(1, 1, RO)])
+    .args(&[key("key", 0).multiple()]),
 ];

@@ -22,6 +22,7 @@ use crate::engine::cluster::holds::Ticket;
 use crate::engine::cluster::safe_wait::SafeWait;
 use crate::engine::cluster::shared::SharedWait;
 use crate::engine::cluster::slot_change::SlotChangeWait;
+use crate::engine::cold_reads::ColdReads;
 use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::messages::pubsub::Subscriptions;
 use crate::engine::messages::tracking::ClientTracking;
@@ -275,6 +276,8 @@ pub struct Session {
     pub accepts_attachments: bool,
     /// The large strings of the replies that the connection has not taken yet.
     pub attachments: Attachments,
+    /// The cold values of the next requests.
+    pub cold_reads: Option<Box<ColdReads>>,
 }
 
 /// The progress of a request that runs in several steps.
@@ -361,6 +364,7 @@ impl Session {
             watched_keys: Vec::new(),
             watch_flag: WatchFlag::default(),
             has_lost_watch: false,
+            cold_reads: None,
             has_remote_watch: false,
             is_routed: false,
             next_node: None,

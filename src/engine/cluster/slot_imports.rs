@@ -80,7 +80,7 @@ impl SlotImport {
         let (config, now_ms) = (engine.config.load(), clock::steady_ms());
         // With another policy, eviction ends the import if it finds no key.
         let is_limited = config.maxmemory > 0 && config.maxmemory_policy == MaxmemoryPolicy::Noeviction;
-        if is_limited && eviction::counted_bytes(engine) > config.maxmemory {
+        if is_limited && eviction::lasting_bytes(engine) > config.maxmemory {
             return Some(OUT_OF_MEMORY.into());
         }
         if now_ms < self.disk_checked_ms.load(Ordering::Relaxed) + DISK_CHECK_MS || engine.effect_sink().is_none() {

@@ -20,6 +20,7 @@ pub(in crate::engine) use self::headroom::Headroom;
 pub(in crate::engine) use self::hit_density::HitDensity;
 use self::sampler::Sampler;
 pub use self::slot_weights::SharedSlotWeights;
+use super::cooling::{Cooler, freeable_bytes};
 use super::expiry;
 use crate::base::clock::{self, Ticks};
 use crate::base::memory;
@@ -65,7 +66,7 @@ pub enum EvictionResult {
 /// Returns the size of the largest new value that fits into `maxmemory`, possibly after evictions. `None` means no limit.
 pub fn room_bytes(engine: &Engine, config: &Config) -> Option<u64> {
     let may_evict = config.maxmemory_policy != MaxmemoryPolicy::Noeviction;
-    (config.maxmemory > 0).then(|| config.maxmemory.saturating_sub(if may_evict { 0 } else { counted_bytes(engine) }))
+    (config.maxmemory > 0).then(|| config.maxmemory.saturating_sub(if may_evict { 0 } else { lasting_bytes(engine) }))
 }
 
 /// Returns the memory that counts for `maxmemory`. Memory that will be freed soon, large replies and the buffers of
@@ -79,6 +80,11 @@ pub(in crate::engine) fn counted_bytes(engine: &Engine) -> u64 {
     let used_bytes = memory::used_bytes();
     let reply_bytes = reply_bytes.max(engine.memory.budget.uncounted_reply_bytes());
     used_bytes.saturating_sub(uncounted_bytes + reply_bytes + replicas_bytes.max(engine.replica_buffer_bytes()))
+}
+
+/// Returns the part of [`counted_bytes`] that tiering cannot free.
+pub(in crate::engine) fn lasting_bytes(engine: &Engine) -> u64 {
+    counted_bytes(engine).saturating_sub(freeable_bytes(engine))
 }
 
 /// Makes the access clocks of the keys store what the eviction policy needs.
@@ -124,6 +130,7 @@ fn spare_bytes(maxmemory: u64) -> u64 {
 #[derive(Default)]
 pub struct Evictor {
     sampler: Sampler,
+    cooler: Cooler,
     /// Free bytes below `maxmemory` at the start of the last run.
     pub(in crate::engine) free_bytes: u64,
     /// The last time that the slots were still locked after a wait.
@@ -137,8 +144,28 @@ enum NotEvicted {
     LogIsFull,
 }
 
+/// A limit that evictions keep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Limit {
+    Memory,
+    /// `tiering-max-bytes`: the memory and the cold values together.
+    Data,
+}
+
+impl Limit {
+    fn bytes(self, config: &Config) -> u64 {
+        if self == Limit::Memory { config.maxmemory } else { config.tiering_max_bytes }
+    }
+
+    fn used_bytes(self, engine: &Engine) -> u64 {
+        let tiers = engine.keyspace.tiers().filter(|_| self == Limit::Data);
+        counted_bytes(engine) + tiers.map_or(0, |tiers| tiers.usage().cold_bytes)
+    }
+}
+
 /// The parameters of one eviction run.
 struct EvictionRun<'a> {
+    limit: Limit,
     engine: &'a Engine,
     config: &'a Config,
     propagator: Option<Propagator<'a>>,
@@ -157,11 +184,18 @@ impl Evictor {
         lane: usize,
         now_ms: u64,
     ) -> EvictionResult {
+        let can_cool = config.tiering && self.cooler.run(engine, config);
         // During a pause, the data set must not change, so that a replica can catch up.
         let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current().is_some();
-        let used_bytes = if ignores_limit { config.maxmemory } else { counted_bytes(engine) };
-        let excess = used_bytes.saturating_sub(config.maxmemory);
+        let used_bytes = if ignores_limit && !config.tiering { config.maxmemory } else { counted_bytes(engine) };
+        let mut excess = if can_cool || ignores_limit { 0 } else { used_bytes.saturating_sub(config.maxmemory) };
         self.free_bytes = config.maxmemory.saturating_sub(used_bytes);
+        let mut limit = Limit::Memory;
+        if config.tiering && config.tiering_max_bytes > 0 && excess == 0 && !ignores_limit {
+            let data_bytes = Limit::Data.used_bytes(engine);
+            (limit, excess) = (Limit::Data, data_bytes.saturating_sub(config.tiering_max_bytes));
+            self.free_bytes = self.free_bytes.min(config.tiering_max_bytes.saturating_sub(data_bytes));
+        }
         if excess == 0 {
             engine.memory.over_limit_timer.stop(engine);
             return EvictionResult::UnderLimit;
@@ -173,7 +207,7 @@ impl Evictor {
         } else {
             let clock = engine.keyspace.access_clock(now_ms);
             let propagator = Propagator::for_engine(engine, sink, lane, true);
-            self.free_memory(&EvictionRun { engine, config, propagator, now_ms, clock }, excess)
+            self.free_memory(&EvictionRun { limit, engine, config, propagator, now_ms, clock }, excess)
         };
         if result == EvictionResult::Failed {
             let imports = &engine.cluster.imports;
@@ -234,7 +268,7 @@ impl Evictor {
             freed += bytes;
             evicted += 1;
             if evicted.is_multiple_of(EVICTIONS_PER_CHECK) {
-                if counted_bytes(run.engine) + spare_bytes <= run.config.maxmemory {
+                if run.limit.used_bytes(run.engine) + spare_bytes <= run.limit.bytes(run.config) {
                     break;
                 }
                 if clock::ticks().nanos_since(started) > limit_ns {
@@ -303,6 +337,7 @@ impl EvictionRun<'_> {
         if self.propagator.is_some_and(|propagator| propagator.reserve_removal(del_effect_bytes(key)).is_err()) {
             return Err(NotEvicted::LogIsFull);
         }
+        let cold_bytes = entry.position().filter(|_| self.limit == Limit::Data).map_or(0, |position| position.bytes());
         let before = memory::thread_bytes();
         let background_bytes = expiry::delete_key(self.engine, self.propagator, &mut slot, id, index, key, self.now_ms);
         if slot.db(index).is_some_and(DbRef::is_empty) {
@@ -313,7 +348,7 @@ impl EvictionRun<'_> {
         // more evictions.
         let freed = (before - memory::thread_bytes()).max(1);
         events.key_changed(notify::EVICTED, "evicted", index, key);
-        Ok(freed as u64 + background_bytes as u64)
+        Ok(freed as u64 + background_bytes as u64 + cold_bytes)
     }
 
     fn record_latency(&self, started: Ticks) {

@@ -14,7 +14,7 @@ use super::new_keys::NewKeys;
 use super::previous::PreviousMemory;
 use super::refresh::KEYS_PER_LOCK;
 use super::room::{Growth, Room};
-use super::rows::{RowFailure, read_row};
+use super::rows::{RowFailure, read_row, read_stored_row};
 use super::stale_slots::{GROUP_COUNT, Group, Groups, StaleSlots};
 use super::{Host, SlotAccess, SlotBusy};
 use crate::base::hash::KeyHasher;
@@ -357,7 +357,10 @@ impl LiveIndex {
         now_ms: u64,
     ) -> Result<(), NoRoom> {
         let entry = entry.filter(|_| !self.skips(id, key));
-        let row = entry.map_or(Ok(None), |entry| read_row(self.definition(), entry, now_ms));
+        let row = entry.map_or(Ok(None), |entry| match entry.is_cold().then(|| self.host.engine.upgrade()).flatten() {
+            Some(engine) => read_stored_row(&engine.keyspace, id, self.definition(), entry, now_ms),
+            None => read_row(self.definition(), entry, now_ms),
+        });
         let row = row.unwrap_or_else(|error| {
             let mut failures = self.failures.lock();
             *failures = Failures { count: failures.count + 1, last: Some((key.to_vec(), error)) };
@@ -407,7 +410,8 @@ impl LiveIndex {
                 let mut cursor = if db.is_empty() { CURSOR_END } else { 0 };
                 while cursor < CURSOR_END {
                     cursor = db.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
-                        let has_row = || matches!(read_row(definition, entry, now_ms), Ok(Some(_)));
+                        let has_row =
+                            || matches!(read_stored_row(&engine.keyspace, id, definition, entry, now_ms), Ok(Some(_)));
                         let (key, document_id) = (entry.key(), || self.index.id_of(id.number(), entry.key()));
                         let is_old = || last_id == u64::MAX || document_id().is_some_and(|known| known <= last_id);
                         if definition.has_prefix_of(key) && !self.skips(id, key) && is_old() && has_row() {

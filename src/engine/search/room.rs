@@ -15,7 +15,7 @@ use super::Host;
 use crate::base::clock;
 use crate::config::choices::MaxmemoryPolicy;
 use crate::engine::Engine;
-use crate::engine::memory::eviction::{counted_bytes, is_volatile};
+use crate::engine::memory::eviction::{is_volatile, lasting_bytes};
 
 /// A build gives up if the memory has not fallen for this time. An index that has fitted waits longer, so that a new
 /// one gives up first.
@@ -77,7 +77,7 @@ pub(super) struct Reached {
 
 /// Returns the bytes by which the indexes may grow now. They are negative if there is no room.
 pub(super) fn free_bytes(engine: &Engine, host: &Host, growth: Growth) -> i64 {
-    let (config, used, share) = (engine.config.load(), counted_bytes(engine), engine.memory.budget.share_bytes());
+    let (config, used, share) = (engine.config.load(), lasting_bytes(engine), engine.memory.budget.share_bytes());
     let free_below = |limit: u64| (i128::from(limit) - i128::from(used)).min(i64::MAX.into()) as i64;
     if config.maxmemory == 0 {
         return free_below(host.machine_bytes);
@@ -163,7 +163,7 @@ impl Room {
         measure: impl FnOnce() -> Reached,
         clear: impl FnOnce(),
     ) -> Option<u64> {
-        let (state, now_ms, used) = (&mut *self.state.lock(), clock::steady_ms(), counted_bytes(engine));
+        let (state, now_ms, used) = (&mut *self.state.lock(), clock::steady_ms(), lasting_bytes(engine));
         let patience_ms = if self.has_fitted() { FITTED_PATIENCE_MS } else { PATIENCE_MS };
         match *state {
             State::GivenUp(_) => return None,

@@ -2,8 +2,9 @@
 
 use cairn_search::{Definition, KeyType, Row, RowError};
 
+use crate::base::key_slot::SlotId;
 use crate::store::hash::HashRef;
-use crate::store::{StoredEntry, UnreadableValue, ValueType};
+use crate::store::{Keyspace, StoredEntry, UnreadableValue, ValueType};
 use crate::types::json::root_of;
 
 /// The reason why a key cannot be indexed.
@@ -16,6 +17,22 @@ pub enum RowFailure {
 impl From<UnreadableValue> for RowFailure {
     fn from(error: UnreadableValue) -> RowFailure {
         RowFailure::Unreadable(error)
+    }
+}
+
+/// Like [`read_row`], for an entry of the locked slot `id` whose value may be cold.
+pub fn read_stored_row(
+    keyspace: &Keyspace,
+    id: SlotId,
+    definition: &Definition,
+    entry: StoredEntry<'_>,
+    now_ms: u64,
+) -> Result<Option<Row>, RowFailure> {
+    match read_row(definition, entry, now_ms) {
+        Err(RowFailure::Unreadable(_)) => {
+            keyspace.with_value(id, entry, |it| read_row(definition, it.into(), now_ms))?
+        }
+        other => other,
     }
 }
 

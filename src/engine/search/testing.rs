@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_search::{Order, Query, QueryOptions, SearchOptions};
 
-use super::rows::read_row;
+use super::rows::read_stored_row;
 use super::{Host, LiveIndex, SlotAccess};
 use crate::base::clock;
 use crate::engine::Engine;
@@ -42,7 +42,9 @@ fn check(engine: &Engine, live: &Arc<LiveIndex>) {
             while cursor < CURSOR_END {
                 cursor = db.scan(cursor as u32, hasher, |entry| {
                     let is_covered = live.definition().has_prefix_of(entry.key());
-                    if let (true, Ok(Some(row))) = (is_covered, read_row(live.definition(), entry, now_ms)) {
+                    if let (true, Ok(Some(row))) =
+                        (is_covered, read_stored_row(&engine.keyspace, id, live.definition(), entry, now_ms))
+                    {
                         // The document keeps its id only if its values are up to date.
                         let _ = live.index.put(id.number(), entry.key(), &row);
                         scanned.insert((

@@ -106,8 +106,10 @@ pub(super) fn copied_bytes(cx: &mut Cx<'_>, part: &Part<'_>) -> usize {
         if step.kind.has_reply() && keys.len() > 1 && keys.iter().any(|(.., flags)| flags & keys::OW != 0) {
             cx.keyspace.db = step.db;
             for (_, key, _) in keys.iter().filter(|(.., flags)| flags & keys::ACCESS != 0) {
-                bytes +=
-                    cx.keyspace.found_entry(key).and_then(|entry| entry.load().ok()).map_or(0, |it| it.memory_bytes());
+                bytes += cx
+                    .keyspace
+                    .found_entry(key)
+                    .map_or(0, |it| it.position().map_or(it.memory_bytes(), |it| it.bytes() as usize));
             }
         }
     }

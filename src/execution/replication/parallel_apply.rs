@@ -129,6 +129,7 @@ fn run_conditions(worker: &Worker, session: &Session) -> RunConditions {
         has_subscribers: has_names(SubscriptionKind::Channel) || has_names(SubscriptionKind::Pattern),
         has_multi_slot_waits: !engine.multi_slot_waits.is_empty(),
         may_delay: engine.persistence.restrictions() & RESTRICTIONS != 0
+            || engine.keyspace.has_tiers()
             || engine.pause.current().is_some()
             || engine.slots.has_migration()
             || relay::is_outdated(session),

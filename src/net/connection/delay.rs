@@ -26,6 +26,8 @@ pub(super) enum RequestDelay {
     Migration(u64),
     /// A transaction across shards holds a slot. The session has a ticket.
     Held,
+    /// Other threads read values for the request.
+    ColdValues,
     /// The request sends messages, and waits for the earlier requests of other clients.
     Barrier(BarrierWait),
     /// The client does not read its replies, and there is no memory for more.
@@ -59,6 +61,7 @@ impl Connection {
             DelayReason::SlotsBusy { retry_ms: delay_ms } => Some(RequestDelay::Slots(delay_ms.map(Timer::after))),
             DelayReason::Migration { generation } => Some(RequestDelay::Migration(generation)),
             DelayReason::Held => Some(RequestDelay::Held),
+            DelayReason::ColdValues => Some(RequestDelay::ColdValues),
             DelayReason::EarlierInput => Some(RequestDelay::Barrier(shared.barrier.enter(class, cx.waker().clone()))),
             DelayReason::UnreadReplies => Some(RequestDelay::UnreadReplies),
             DelayReason::Elsewhere if self.session.is_shard_session() => Some(RequestDelay::Leaving),
@@ -71,7 +74,7 @@ impl Connection {
             | DelayReason::Migration { .. } => (true, true),
             DelayReason::Yield => (false, self.can_run_input()),
             DelayReason::Blocked => (true, false),
-            DelayReason::Held => (false, false),
+            DelayReason::Held | DelayReason::ColdValues => (false, false),
             DelayReason::Elsewhere => (false, false),
             // Neither long work nor a client or node that does not read may stop the messages of others.
             DelayReason::LongWork { .. } | DelayReason::OutputFull { .. } | DelayReason::UnreadReplies => (true, false),
@@ -113,6 +116,7 @@ impl Connection {
             }
             RequestDelay::Migration(generation) => worker.engine.slots.is_migration_over(*generation),
             RequestDelay::Held => self.session.turn.as_ref().is_none_or(|turn| !turn.is_waiting()),
+            RequestDelay::ColdValues => self.session.cold_reads.as_ref().is_none_or(|reads| !reads.is_running()),
             RequestDelay::Barrier(wait) => {
                 self.session.may_overtake = !wait.is_over();
                 wait.is_over()

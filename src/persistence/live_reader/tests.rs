@@ -160,7 +160,7 @@ fn load_snapshot(engine: &Engine, reader: &LiveReader, peer: FeatureSet, pacer: 
     let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), options, 0, std::iter::empty()).unwrap();
     live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
     let (written_keys, copy) = (file.key_count, TestServer::new().engine);
-    import::load_snapshot(&file.finish().unwrap()[..], &copy).unwrap();
+    import::load_snapshot(&file.finish().unwrap()[..], &copy, None).unwrap();
     assert_eq!(import::key_count(&copy), written_keys);
     copy
 }

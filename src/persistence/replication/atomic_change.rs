@@ -145,9 +145,10 @@ impl<'a> AtomicChange<'a> {
     pub fn undo(mut self) -> io::Result<()> {
         let (engine, tablespace) = (self.engine, &self.log.tablespace);
         drop(tablespace.continue_batch(take(&mut self.batch)));
+        self.checkpointer.iter_mut().for_each(Checkpointer::abandon_bases);
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));
         let (no_journal, threads) = (SlotIndex::build(&[], &mut || ()), engine.statistics.workers.len());
-        let loaded = slot_loader::load_slots(engine, &tablespace.current(), &no_journal, &|_| None, threads);
+        let loaded = slot_loader::load_slots(engine, tablespace, &no_journal, &|_| None, threads);
         engine.change_feeds(|_| {
             let sequence = tablespace.current().slot_log(SlotId::CATALOG).last_sequence;
             engine.keyspace.lock(SlotId::CATALOG).set_sequence(sequence);

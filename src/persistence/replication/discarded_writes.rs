@@ -29,6 +29,7 @@ use crate::execution::keys::{KeyRefs, find_keys};
 use crate::execution::replication::reach::reach_of;
 use crate::log::disk::Disk;
 use crate::log::pending_file::{self, PendingFile};
+use crate::log::record::RecordHeader;
 use crate::log::slot_log_reader::SlotFault;
 use crate::persistence::discarded_file::DiscardedFile;
 use crate::persistence::import;
@@ -135,10 +136,13 @@ impl DiscardedWrites<'_> {
         log.with_history(|version, index| {
             let mut buffer = Vec::new();
             for slot in SlotId::all() {
-                let mut has_changes = false;
+                let (mut has_changes, mut previous_sequence, log) = (false, 0, version.slot_log(slot));
                 let read = visit_slot_history(version, index, slot, &mut buffer, |record| {
-                    has_changes |= record.header.time_ms >= since_ms;
-                    if has_changes {
+                    let RecordHeader { sequence, time_ms, .. } = record.header;
+                    has_changes |= time_ms >= since_ms;
+                    // If no checkpoint has left out a change, the images of tiering only repeat the changes.
+                    let is_repeated = std::mem::replace(&mut previous_sequence, sequence) == sequence;
+                    if has_changes && !(is_repeated && log.restorable_from_ms < since_ms) {
                         self.add_record(record.header.database, &record.effect.arguments().collect::<Vec<_>>());
                     }
                     Ok::<(), SlotFault>(())

@@ -2,6 +2,8 @@
 //!
 //! Clients cannot see this data set, so the loading threads need no global lock. Dropping the data set frees its memory
 //! and removes its files.
+//!
+//! With tiering, only the log gets the keys. The server loads them from there after the swap.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -17,13 +19,13 @@ use crate::log::checkpoint::{JournalSource, NoPacer};
 use crate::persistence::catalog;
 use crate::persistence::import::{self, SyncHeader};
 use crate::persistence::initial_log_writer::{BaseWriter, has_data};
-use crate::persistence::live_reader::LiveReader;
+use crate::persistence::live_reader::{KeyEncoder, LiveReader};
 use crate::persistence::live_slots::RecordEncoder;
 use crate::persistence::log_directory::NewLog;
 use crate::persistence::log_store::{JournalStart, LogOptions, LogStore};
-use crate::persistence::slot_loader::scratch_engine;
+use crate::persistence::slot_loader::{clear_slot, scratch_engine};
 use crate::replication::incoming_sync::{SyncError, SyncFormat};
-use crate::store::{DbIndex, SlotData};
+use crate::store::{DbIndex, EntryRef, SlotData};
 
 pub(in crate::persistence) struct NewDataSet<'e> {
     server: &'e Arc<Engine>,
@@ -50,19 +52,13 @@ impl<'e> NewDataSet<'e> {
     /// Loads a full sync, and makes the log durable.
     pub fn load(&self, format: SyncFormat, source: &mut (dyn Read + Send)) -> Result<SyncHeader, SyncError> {
         let next_sequences = || self.server.keyspace.sequences().iter().map(|sequence| sequence + 1).collect();
-        let new_bases = || self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
-        let (header, mut bases) = match format {
-            SyncFormat::SlotCopy => {
-                let (thread_count, mut bases) = (self.server.statistics.workers.len(), new_bases());
-                (slot_copy_loader::load(source, &self.content, thread_count, bases.as_mut())?, bases)
+        let mut bases = self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
+        let header = match (format, bases.as_mut().filter(|_| self.server.keyspace.has_tiers())) {
+            (SyncFormat::SlotCopy, Some(bases)) => slot_copy_loader::store(source, &self.server.config.load(), bases)?,
+            (SyncFormat::SlotCopy, None) => {
+                slot_copy_loader::load(source, &self.content, self.server.statistics.workers.len(), bases.as_mut())?
             }
-            SyncFormat::Rdb => {
-                let header = import::load_snapshot(&mut *source, &self.content).map_err(SyncError::Invalid)?;
-                let (keyspace, mut bases) = (&self.content.keyspace, new_bases());
-                let reader = LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(RecordEncoder::unnumbered()));
-                bases.as_mut().map_or(Ok(()), |bases| bases.add_keys(&reader, keyspace, &mut NoPacer, &|| Ok(())))?;
-                (header, bases)
-            }
+            (SyncFormat::Rdb, _) => self.load_snapshot(source, bases.as_mut())?,
         };
         // Read the end mark, if there is one.
         std::io::copy(source, &mut std::io::sink())?;
@@ -74,10 +70,44 @@ impl<'e> NewDataSet<'e> {
         Ok(header)
     }
 
+    fn load_snapshot(
+        &self,
+        source: &mut dyn Read,
+        bases: Option<&mut BaseWriter<'_>>,
+    ) -> Result<SyncHeader, SyncError> {
+        let Some(bases) = bases else {
+            return import::load_snapshot(source, &self.content, None).map_err(SyncError::Invalid);
+        };
+        let (encoder, mut image, mut write_error) =
+            (RecordEncoder::unnumbered(&self.server.keyspace), Vec::new(), None);
+        let mut store_image = |slot: SlotId, db: DbIndex, entry: EntryRef<'_>| {
+            if !encoder.needs_whole(entry) {
+                return Ok(false);
+            }
+            image.clear();
+            encoder.image(slot, db, entry, &mut image);
+            bases.add_run(slot, &image).map(|()| true).map_err(|error| write_error.insert(error).to_string())
+        };
+        let header = import::load_snapshot(source, &self.content, Some(&mut store_image));
+        let header = header.map_err(|reason| write_error.map_or(SyncError::Invalid(reason), SyncError::from))?;
+        let keyspace = &self.content.keyspace;
+        bases.add_keys(
+            &LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(encoder)),
+            keyspace,
+            &mut NoPacer,
+            &|| Ok(()),
+        )?;
+        if self.server.keyspace.has_tiers() {
+            SlotId::all().for_each(|slot| clear_slot(&self.content, slot));
+        }
+        Ok(header)
+    }
+
     /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new data.
     fn sequences_after_swap(&self) -> Vec<u64> {
         let number = |id| {
-            let is_changed = has_data(&self.content, id) || has_data(self.server, id);
+            let is_only_in_log = self.log.is_some() && self.server.keyspace.has_tiers() && id != SlotId::CATALOG;
+            let is_changed = is_only_in_log || has_data(&self.content, id) || has_data(self.server, id);
             self.server.keyspace.lock(id).sequence() + u64::from(is_changed)
         };
         SlotId::all_in_log().map(number).collect()

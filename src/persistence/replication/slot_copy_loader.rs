@@ -71,13 +71,26 @@ fn read_whole_copy(
 
 /// Reads a slot copy to its end, and checks that it is intact and that the server has its databases. Changes nothing.
 pub(in crate::persistence) fn check(source: &mut dyn Read, config: &Config) -> Result<(), SyncError> {
-    let check_records = |records: Records| {
-        for record in records.runs().flat_map(|(_, run)| read_run(run)) {
-            database_index(record?.header.database.into(), config).map_err(SyncError::Invalid)?;
-        }
-        Ok(())
-    };
-    read_whole_copy(source, check_records).map(drop)
+    read_whole_copy(source, |records| check_records(&records, config)).map(drop)
+}
+
+fn check_records(records: &Records, config: &Config) -> Result<(), SyncError> {
+    for record in records.runs().flat_map(|(_, run)| read_run(run)) {
+        database_index(record?.header.database.into(), config).map_err(SyncError::Invalid)?;
+    }
+    Ok(())
+}
+
+/// Writes a slot copy to `bases`, and runs none of its records.
+pub(in crate::persistence) fn store(
+    source: &mut dyn Read,
+    config: &Config,
+    bases: &mut BaseWriter<'_>,
+) -> Result<SyncHeader, SyncError> {
+    read_whole_copy(source, |records| {
+        check_records(&records, config)?;
+        Ok(records.runs().try_for_each(|(slot, run)| bases.add_run(slot, run))?)
+    })
 }
 
 /// Loads a slot copy into the keyspace of `engine`, which nobody else uses, and into `bases`.

@@ -33,8 +33,9 @@ pub(super) const FRAME_BYTES: usize = 128 << 10;
 pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Config) -> io::Result<SnapshotStats> {
     let reader_count = engine.statistics.workers.len();
     let slots = full_sync.slots.iter().copied();
-    let readers =
-        Arc::new(ReaderGroup::new(&engine.keyspace, slots, reader_count, || Box::new(RecordEncoder::unnumbered())));
+    let readers = Arc::new(ReaderGroup::new(&engine.keyspace, slots, reader_count, || {
+        Box::new(RecordEncoder::unnumbered(&engine.keyspace))
+    }));
     let FullSyncStart { observer, cursor, catalog, selected_db } = engine.begin_full_sync(readers.clone());
     check_catalog(engine, full_sync, &catalog)?;
     let offset = cursor.offset().ok_or_else(|| io::Error::other("the replication stream has restarted"))?;

@@ -5,15 +5,20 @@ use std::time::Duration;
 use super::{PersistenceService, TICK_PERIOD, USAGE_PERIOD_MS};
 use crate::base::clock;
 use crate::engine::idle::SLEEP_MAX;
+use crate::engine::memory::cooling::ImageNeed;
 use crate::engine::persistence_state::JobKind;
 use crate::persistence::checkpoint_tuning::SILENT_START_BYTES;
 
 /// The ticks continue for this long after a job. They free its disk space, update the status, and retry after an error.
 const SETTLE_MS: u64 = 2 * USAGE_PERIOD_MS;
+/// Time between two ticks while changed values need a checkpoint.
+const IMAGE_TICK_PERIOD: Duration = Duration::from_millis(10);
 
 impl PersistenceService {
     pub(super) fn time_until_tick(&self) -> Duration {
-        if !self.engine.idle.is_idle() || self.has_periodic_work() {
+        if ImageNeed::of(&self.engine, &self.engine.config.load()).is_checkpoint_due {
+            return IMAGE_TICK_PERIOD;
+        } else if !self.engine.idle.is_idle() || self.has_periodic_work() {
             return TICK_PERIOD;
         }
         let save_ms = self.next_save_ms(&self.engine.config.load(), self.unsaved_changes()).unwrap_or(u64::MAX);

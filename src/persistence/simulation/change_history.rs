@@ -145,7 +145,7 @@ pub fn visit_digests(engine: &Engine, slot: SlotId, mut visit: impl FnMut(DbInde
         let mut cursor = 0;
         while !database.is_empty() && cursor < CURSOR_END {
             cursor = database.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
-                visit(db, digest::of_entry(db, entry.load().unwrap()))
+                visit(db, engine.keyspace.with_value(slot, entry, |entry| digest::of_entry(db, entry)).unwrap())
             });
         }
     }

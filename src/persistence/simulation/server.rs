@@ -57,8 +57,12 @@ fn config() -> Config {
 }
 
 pub fn engine() -> Arc<Engine> {
+    engine_with(config())
+}
+
+fn engine_with(config: Config) -> Arc<Engine> {
     let hasher = KeyHasher::from_seed(1, 2);
-    Arc::new(Engine::new(LiveConfig::new(config(), None), WORKERS, registry::count(), hasher))
+    Arc::new(Engine::new(LiveConfig::new(config, None), WORKERS, registry::count(), hasher))
 }
 
 /// Indexes the hashes and documents of `types/testing.rs`, until a flush removes the indexes. The log lacks them.
@@ -124,7 +128,10 @@ impl SimulatedServer {
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
         check_tablespace_lengths(disk);
-        let engine = engine();
+        // Each start can turn tiering on or off. The limit is never reached.
+        let tiering = rng.below(2) == 0;
+        let engine =
+            engine_with(Config { tiering, tiering_eager: tiering, maxmemory: u64::from(tiering) << 36, ..config() });
         let lock = DirectoryLock::lock_exclusive(directory).map_err(|error| error.to_string())?;
         let storage = Arc::new(disk.clone());
         let locked = LockedDirectory { path: directory.to_path_buf(), storage, lock: Arc::new(lock) };

@@ -18,6 +18,7 @@ use crate::base::digest::Digest;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::base::random::Rng;
+use crate::engine::memory::cooling::Cooler;
 use crate::engine::memory::expiry::ExpiryCycle;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::Pacer;
@@ -229,6 +230,8 @@ impl<'l, 'a> BackgroundWork<'l, 'a> {
         // A successful checkpoint makes these changes durable.
         let run = self.server_run.progress.lock().all();
         let outcome = log.checkpoint(compact_all, keep_from_ms, self);
+        let engine = &self.server_run.server.engine;
+        Cooler::default().run(engine, &engine.config.load());
         match outcome {
             Ok(outcome) => {
                 assert_eq!(outcome.problems, []);

@@ -132,10 +132,10 @@ impl Views {
         self.count.load(Ordering::Acquire) == 0
     }
 
-    /// Adds a copy of `entry` to its old value, if a view needs it. The slot must be locked.
-    pub(super) fn copy_if_needed(&self, db: DbIndex, entry: StoredEntry<'_>, change: KeyChange, old: &mut OldValue) {
+    /// Returns the budget for a copy of `entry`, if a view needs one. The slot must be locked.
+    pub(super) fn budget_for_copy(&self, db: DbIndex, entry: StoredEntry<'_>, old: &OldValue) -> Option<Arc<Budget>> {
         if self.is_empty() {
-            return;
+            return None;
         }
         let is_cheap = !entry.has_type(ValueType::Hash) || entry.memory_bytes() <= CHEAP_HASH_BYTES_MAX;
         let needs_copy = |view: &&Arc<State>| {
@@ -144,12 +144,7 @@ impl Views {
                 && view.subject.has_value(old)
                 && view.old_values.lock().accepts(entry.key())
         };
-        let budget = self.all.read().iter().find(needs_copy).map(|view| view.budget.clone());
-        if let Some(budget) = budget
-            && let Ok(entry) = entry.load()
-        {
-            old.copy(entry, change, &budget);
-        }
+        self.all.read().iter().find(needs_copy).map(|view| view.budget.clone())
     }
 
     /// Gives the old values of a slot to the views. The caller holds the slot and the commit lock.

@@ -53,7 +53,7 @@ impl OldValue {
     }
 
     /// Adds a copy of the entry, if it fits into the budget.
-    pub(super) fn copy(&mut self, entry: EntryRef<'_>, change: KeyChange, budget: &Arc<Budget>) {
+    pub fn copy(&mut self, entry: EntryRef<'_>, change: KeyChange, budget: &Arc<Budget>) {
         // A copy of a hash shares nothing. After a removal, only the copy keeps the shared memory of another type.
         let owns_all = entry.has_type(ValueType::Hash) || change == KeyChange::Removed;
         let Some(lease) = budget.try_lease(if owns_all { entry.memory_bytes() as u64 } else { 0 }) else { return };

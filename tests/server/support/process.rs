@@ -28,6 +28,8 @@ use super::{Deadline, TIMEOUT, memory, wait_until};
 
 /// Tested servers listen only on the loopback address.
 const ADDRESS: [&str; 2] = ["--bind", "127.0.0.1"];
+/// Makes each value cold as early as possible. With CAIRN_TEST_TIERING, all tested servers have these options.
+pub const EAGER_TIERING: &[&str] = &["--tiering", "yes", "--tiering-eager", "yes", "--maxmemory", "4gb"];
 
 pub struct Server {
     child: Child,
@@ -218,8 +220,10 @@ impl Server {
         let log = File::options().create(true).append(true).open(directory.path("log")).expect("open the log");
         let log_start = log.metadata().expect("the length of the log").len();
         let workers = requested_workers().filter(|_| command.get_program() == server_binary());
+        let is_tiered = std::env::var_os("CAIRN_TEST_TIERING").is_some() && command.get_program() == server_binary();
         let child = command
             .args(file)
+            .args(EAGER_TIERING.iter().filter(|_| is_tiered))
             .args(workers.map(|count| format!("--io-threads {count}")))
             .args(["--port", &port.to_string(), "--enable-debug-command", "yes", "--dir"])
             .arg(directory.path(""))

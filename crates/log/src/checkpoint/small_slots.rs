@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::tiered_slots::{self, TieredSlots};
 use super::{CheckpointOptions, CheckpointOutcome, CheckpointSlotError, LiveSlots, Pacer, PendingRecords, SlotProblem};
 use crate::compaction::{CompactionStats, Compactor, EffectClassifier, HistoryRebuilder, LiveKeyCounter};
 use crate::extents::UNIT_BYTES;
@@ -29,6 +30,7 @@ pub(super) struct SlotRules {
     pub live_slots: Option<Box<dyn LiveSlots>>,
     /// A slot is large if its records or its keys have more bytes than this.
     pub large_slot_bytes: u64,
+    pub tiered_slots: Option<Box<dyn TieredSlots>>,
 }
 
 pub(super) enum SlotPlan {
@@ -38,6 +40,11 @@ pub(super) enum SlotPlan {
 }
 
 impl SlotRules {
+    /// Returns `None` if the slot needs no images.
+    pub fn tiered(&self, slot: SlotId) -> Option<&dyn TieredSlots> {
+        self.tiered_slots.as_deref().filter(|_| slot != SlotId::CATALOG)
+    }
+
     pub fn plan(
         &self,
         slot: SlotId,
@@ -52,7 +59,8 @@ impl SlotRules {
             // It has no keys from which a base could be read.
             return SlotPlan::Compact;
         }
-        let is_large = log.bytes + pending.bytes > self.large_slot_bytes
+        let is_large = self.tiered(slot).is_some()
+            || log.bytes + pending.bytes > self.large_slot_bytes
             || self.live_slots.as_ref().is_some_and(|live| live.is_larger_than(slot, self.large_slot_bytes, pacer));
         if is_large { SlotPlan::CompactLarge } else { SlotPlan::Compact }
     }
@@ -68,6 +76,9 @@ impl SlotRules {
 
     /// Returns true if the slot log has grown enough and has enough superseded records for a compaction.
     fn needs_compaction(&self, slot: SlotId, log: &SlotLog, pending: &PendingRecords<'_>) -> bool {
+        if let Some(tiered) = self.tiered(slot) {
+            return tiered_slots::is_compaction_due(tiered, slot, log);
+        }
         let bytes = log.bytes + pending.bytes;
         if bytes < log.compacted_bytes + log.compacted_bytes / 2 + COMPACTION_SLACK_BYTES {
             return false;

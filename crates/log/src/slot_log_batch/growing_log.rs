@@ -169,9 +169,11 @@ impl SlotLogBatch<'_> {
             log.extents.push(self.allocate(units)?);
         }
         SlotLogBatch::check_extents(log)?;
-        let mut extent_start = 0;
+        // Before a write to a part of a page, the system would read this page.
+        let (padded_end, mut extent_start) = (end.next_multiple_of(UNIT_BYTES), 0);
+        buffer.resize((padded_end - start) as usize, 0);
         for extent in &log.extents {
-            let (from, to) = (start.max(extent_start), end.min(extent_start + extent.bytes()));
+            let (from, to) = (start.max(extent_start), padded_end.min(extent_start + extent.bytes()));
             if from < to {
                 let Some(TablespaceFileState::Ready(open)) = self.writer.files.get(&extent.file) else {
                     return Err(io::ErrorKind::NotFound.into());

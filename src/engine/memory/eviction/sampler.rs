@@ -178,6 +178,7 @@ mod tests {
     fn evict(engine: &Engine, policy: MaxmemoryPolicy, count: usize) -> usize {
         let (config, now_ms) = (Config { maxmemory_policy: policy, ..Config::default() }, clock::unix_ms());
         let run = EvictionRun {
+            limit: super::super::Limit::Memory,
             engine,
             config: &config,
             propagator: None,
@@ -202,8 +203,17 @@ mod tests {
                 (Config { maxmemory_policy, maxmemory: 8000, ..Config::default() }, clock::unix_ms());
             let evict = || {
                 let clock = engine.keyspace.access_clock(now_ms);
-                Evictor::default()
-                    .free_memory(&EvictionRun { engine, config: &config, propagator: None, now_ms, clock }, excess)
+                Evictor::default().free_memory(
+                    &EvictionRun {
+                        limit: super::super::Limit::Memory,
+                        engine,
+                        config: &config,
+                        propagator: None,
+                        now_ms,
+                        clock,
+                    },
+                    excess,
+                )
             };
             std::thread::scope(|scope| scope.spawn(evict).join().unwrap())
         };
@@ -223,7 +233,14 @@ mod tests {
         let evict = || {
             let now_ms = clock::unix_ms();
             let clock = engine.keyspace.access_clock(now_ms);
-            let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+            let run = EvictionRun {
+                limit: super::super::Limit::Memory,
+                engine,
+                config: &config,
+                propagator: None,
+                now_ms,
+                clock,
+            };
             Evictor::default().free_memory(&run, 40_000)
         };
         assert_eq!(std::thread::scope(|scope| scope.spawn(evict).join().unwrap()), EvictionResult::Failed);
@@ -242,7 +259,14 @@ mod tests {
             let start = std::sync::Barrier::new(2);
             std::thread::scope(|scope| {
                 let eviction = scope.spawn(|| {
-                    let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+                    let run = EvictionRun {
+                        limit: super::super::Limit::Memory,
+                        engine,
+                        config: &config,
+                        propagator: None,
+                        now_ms,
+                        clock,
+                    };
                     start.wait();
                     let started = clock::ticks();
                     let result = Evictor::default().free_memory(&run, 2);

@@ -180,9 +180,18 @@ impl PersistenceService {
         let outcome = loaded.and_then(|header| new.activate_log().map(|()| header));
         let has_old_data = match &outcome {
             Ok(_) => {
+                let has_tiers = self.engine.keyspace.has_tiers();
+                if has_tiers {
+                    self.engine.refuse_clients_for_sync();
+                }
                 let (log, old_keys) = new.swap_in();
+                if let Some(log) = log.as_ref().filter(|_| has_tiers) {
+                    drop(old_keys);
+                    log.load_new_slots();
+                } else {
+                    LAZYFREE_QUEUE.push(Box::new(old_keys));
+                }
                 *self.log.lock() = log;
-                LAZYFREE_QUEUE.push(Box::new(old_keys));
                 false
             }
             Err(error) => {

@@ -20,6 +20,10 @@ impl PersistenceService {
     /// Calls [`rewind::change_slots`] when no other thread reads the whole data set.
     pub fn rewind(&self, generation: u64, rewind: &Rewind, files: &mut RewindFiles<File>) -> Result<(), RewindError> {
         let (engine, bytes) = (&self.engine, files.total_bytes()?);
+        // The changed slots stay in memory until the end. A full sync does not need that.
+        if engine.keyspace.has_tiers() && bytes > engine.memory.budget.share_bytes() {
+            return Err(io::Error::from(io::ErrorKind::OutOfMemory).into());
+        }
         // The slot logs must have all earlier changes. Clients can still read while this checkpoint runs.
         let log = self.log.lock().clone();
         let checkpointed = log.map_or(Ok(()), |log| self.checkpoint_quickly(&log));

@@ -1,0 +1,68 @@
+//! A cold entry has the [`Position`] of its image in place of its value.
+//!
+//! Its encoding bits are [`COLD`]. Its value is one word: the position, and above it the encoding bits that the value
+//! had. If the type is in the value, the number of the type comes before this word.
+
+use super::{ENCODING_MASK, ENCODING_SHIFT, Entry, EntryRef, TYPE_IN_VALUE, TYPE_MASK};
+use crate::store::collection::Encoding;
+use crate::store::tiers::Position;
+
+/// No string and no collection has these encoding bits.
+const COLD: u8 = ENCODING_MASK;
+
+impl EntryRef<'_> {
+    #[inline(always)]
+    pub(in crate::store) fn is_cold(self) -> bool {
+        self.meta() >= COLD
+    }
+
+    fn cold_word(self) -> u64 {
+        assert!(self.is_cold(), "only a cold entry has a position");
+        u64::from_ne_bytes(*self.value().last_chunk().expect("a cold entry ends with a word"))
+    }
+
+    pub(in crate::store) fn position(self) -> Position {
+        Position::from_bits(self.cold_word())
+    }
+
+    fn cold_encoding_bits(self) -> u8 {
+        (self.cold_word() >> Position::BITS) as u8
+    }
+
+    /// Returns the encoding that the collection of a cold entry had.
+    pub(in crate::store) fn cold_encoding(self) -> Encoding {
+        match self.cold_encoding_bits() {
+            0 => Encoding::Packed,
+            1 => Encoding::PackedAlternative,
+            _ => Encoding::Large,
+        }
+    }
+}
+
+fn word_of(position: Position, encoding_bits: u8) -> [u8; 8] {
+    (position.bits() | u64::from(encoding_bits) << Position::BITS).to_ne_bytes()
+}
+
+impl Entry {
+    /// Returns the cold form of an entry.
+    pub(in crate::store) fn new_cold(warm: EntryRef<'_>, position: Position) -> Entry {
+        let (code, mut value) = (warm.meta() & TYPE_MASK, [warm.value_type() as u8; 9]);
+        value[1..].copy_from_slice(&word_of(position, warm.meta() >> ENCODING_SHIFT));
+        let value = &value[usize::from(code != TYPE_IN_VALUE)..];
+        Entry::build(warm.key(), code | COLD, value, warm.expiry_ms(), warm.lru())
+    }
+
+    pub(in crate::store) fn set_position(&mut self, position: Position) {
+        let word = word_of(position, self.view().cold_encoding_bits());
+        *self.value_mut().last_chunk_mut().expect("a cold entry ends with a word") = word;
+    }
+
+    /// Gives a value that was read from its image all that only its cold entry knows.
+    pub(in crate::store) fn complete_from(&mut self, cold: EntryRef<'_>) {
+        self.set_expiry(cold.expiry_ms());
+        self.set_lru(cold.lru());
+        if cold.is_string() {
+            self.set_meta(self.view().meta() & !ENCODING_MASK | cold.cold_encoding_bits() << ENCODING_SHIFT);
+        }
+    }
+}
