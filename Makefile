@@ -292,6 +292,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	python3 benches/shards.py $(SERVER)
+	python3 benches/tiering.py $(SERVER)
 	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),python3 benches/sketches.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 	$(if $(MODULES),python3 benches/series.py $(SERVER) $(MODULES) --rounds $(ROUNDS))

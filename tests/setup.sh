@@ -148,6 +148,9 @@ if [[ $purpose =~ ^(test|peers|bench)$ ]]; then
     install_program Valkey valkey valkey-server 9.1
     install_program Redis redis8 redis-server 8.8
 fi
+if [[ $purpose == bench ]]; then
+    install_program Kvrocks kvrocks kvrocks 2.14
+fi
 if [[ $purpose == bench-indexes ]]; then
     python3 -m venv benches/.work/venv
     benches/.work/venv/bin/pip install --quiet --disable-pip-version-check -r benches/requirements.txt

@@ -724,7 +724,9 @@ impl<'e> Importer<'e> {
         let hash = keyspace.hasher().hash(saved.key);
         let sink = self.executor.worker.effect_sink();
         let propagator = Propagator::for_engine(self.engine, sink, self.engine.background_lane(), true);
-        let _shared_guard = self.engine.global_lock.lock_shared(self.engine.background_lane());
+        // With `divert`, nobody else uses the engine, and this thread may hold the lock of the new log.
+        let _shared_guard =
+            self.divert.is_none().then(|| self.engine.global_lock.lock_shared(self.engine.background_lane()));
         let mut slot = keyspace.lock(id);
         keyspace.number_unlogged_change(&mut slot);
         if let Some(propagator) = propagator {

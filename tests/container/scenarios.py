@@ -1,6 +1,7 @@
 """The scenarios. Each gets a function that starts a server in a container. Their sizes follow its limit."""
 
 import random
+import shutil
 import signal
 import struct
 from datetime import UTC, datetime
@@ -8,6 +9,7 @@ from datetime import UTC, datetime
 from servers import MB, wait_until
 
 CACHE = ("--maxmemory-policy", "allkeys-lru")
+TIERING = ("--tiering", "yes")
 NO_CHECKPOINTS = ("--log-checkpoint-bytes", "100gb")
 # The programs and the libraries may have to be read, too.
 SLACK_BYTES = 32 * MB
@@ -288,6 +290,42 @@ def backup(start):
         target.kill()
 
 
+def check_cold_strings(server, count, length):
+    assert server.run("DBSIZE") == count
+    numbers = random.sample(range(count), 20_000)
+    assert server.client.run_all([("GET", f"key:{number}") for number in numbers]) == [value_of(it, length) for it in numbers]
+
+
+def tiering(start):
+    """A snapshot with ten times the limit is imported, served, replicated, restarted, backed up and restored."""
+    source, server, length = start(*TIERING), start(*TIERING), 2000
+    count = 10 * source.limit_bytes // length
+    source.load(lambda number: [("SET", f"key:{number}", value_of(number, length))], count)
+    source.run("SAVE")
+    for stopped in (source, server):
+        stopped.kill()
+        shutil.rmtree(stopped.directory / "cairn-log")
+    (source.directory / "dump.rdb").rename(server.directory / "dump.rdb")
+    print(f"  the import takes {server.start():.0f} s", flush=True)
+    (server.directory / "dump.rdb").unlink()
+    check_cold_strings(server, count, length)
+    replica = start(*TIERING)
+    replica.run("REPLICAOF", "127.0.0.1", server.port)
+    server.load(lambda number: [("SET", f"key:{number}", value_of(number, length))], count // 10)
+    wait_until("the sync", lambda: server.run("WAIT", 1, 1000) == 1 and replica.info("master_link_status") == "up")
+    check_cold_strings(replica, count, length)
+    assert server.info("sync_full") == 1
+    replica.kill()
+    shutil.rmtree(replica.directory)
+    server.kill()
+    print(f"  a start after a kill takes {server.start():.0f} s", flush=True)
+    check_cold_strings(server, count, length)
+    path, target = server.directory.with_name("backup"), start(*TIERING)
+    server.tool("backup", path, "--server", f"127.0.0.1:{server.port}")
+    target.tool("restore", path, "--server", f"127.0.0.1:{target.port}")
+    check_cold_strings(target, count, length)
+
+
 SCENARIOS = [
     cache,
     large_journal,
@@ -301,4 +339,5 @@ SCENARIOS = [
     paused_replica,
     large_transaction,
     backup,
+    tiering,
 ]

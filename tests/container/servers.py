@@ -7,11 +7,10 @@ import time
 from functools import partial
 from pathlib import Path
 
-from group import Group
-
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
 
 import cairn_harness  # noqa: E402
+from memory_group import Group  # noqa: E402
 
 MB = 1 << 20
 WAIT_SECONDS = 900

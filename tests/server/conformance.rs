@@ -23,13 +23,13 @@ const SMALL: Size = (3, 5);
 const LARGE: Size = (800, 200);
 /// A compaction reads such a value from memory.
 const HUGE: Size = (1100, 4000);
-const USUAL: [Size; 2] = [SMALL, LARGE];
+pub const USUAL: [Size; 2] = [SMALL, LARGE];
 
-fn key(value_type: ValueType, (count, _): Size) -> String {
+pub fn key(value_type: ValueType, (count, _): Size) -> String {
     format!("{{bar}}{}-{count}", value_type.name())
 }
 
-fn fill(client: &mut Client, sizes: &[Size]) {
+pub fn fill(client: &mut Client, sizes: &[Size]) {
     for (value_type, size) in ValueType::ALL.into_iter().flat_map(|one| sizes.iter().map(move |size| (one, *size))) {
         let (key, text) = (key(value_type, size), "t".repeat(size.1));
         let items = (0..size.0).map(|number| rows::add_item(value_type, &key, number, &text));
@@ -52,7 +52,7 @@ fn run(client: &mut Client, line: &str) -> Option<Reply> {
     client.try_command(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn change(server: &Server, count: usize, sizes: &[Size]) {
+pub fn change(server: &Server, count: usize, sizes: &[Size]) {
     change_with(&mut server.client(), count, sizes);
 }
 
@@ -61,7 +61,7 @@ fn change_with(client: &mut Client, count: usize, sizes: &[Size]) {
     assert!(failures <= count / 10, "{failures} writes have failed");
 }
 
-fn digest(server: &Server) -> Reply {
+pub fn digest(server: &Server) -> Reply {
     let digest = server.client().run("DEBUG DIGEST");
     assert!(digest.text().contains(|digit| digit != '0'), "the server has no keys");
     digest
@@ -73,7 +73,7 @@ fn start_filled(directory: &DataDirectory, sizes: &[Size]) -> Server {
     server
 }
 
-fn wait_for_job(server: &Server, field: &str) {
+pub fn wait_for_job(server: &Server, field: &str) {
     wait_until(field, || server.client().info("persistence", field) == "0");
 }
 
@@ -220,7 +220,7 @@ fn eviction_gives_all_memory_back() {
         }
         check(&mut client, "CONFIG SET maxmemory 1");
         client.wait_for("DBSIZE", &Reply::Integer(0));
-        check(&mut client, "CONFIG SET maxmemory 0");
+        check(&mut client, "CONFIG SET maxmemory 4gb");
         wait_until("the values are freed", || client.info("memory", "lazyfree_pending_objects") == "0");
         used(&mut client)
     };

@@ -1,1 +1,284 @@
-//! x
+//! Data that is larger than the memory. `CAIRN_TEST_TIERING=1` runs all other tests with cold values, too.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use cairn::store::ValueType;
+
+use crate::atomic_moves::send_all;
+use crate::conformance::{USUAL, assert_in_sync, change, digest, fill, key, wait_for_job};
+use crate::discarded_writes::{OPTIONS, follow};
+use crate::support::{
+    Client, DataDirectory, EAGER_TIERING, Random, Reply, Server, check, run_to_exit, seed_from_environment, wait_until,
+};
+use crate::tool::{Directory, cairn};
+
+const MAXMEMORY: u64 = 40 << 20;
+const LIMITED: &[&str] = &["--tiering", "yes", "--maxmemory", "40mb", "--repl-diskless-sync-delay", "0"];
+/// These keys have four times `MAXMEMORY`.
+const KEY_COUNT: u64 = 10_000;
+const VALUE_BYTES: usize = 16_000;
+
+fn number(client: &mut Client, field: &str) -> u64 {
+    client.info("everything", field).parse().unwrap()
+}
+
+fn wait_until_cold(client: &mut Client) {
+    wait_until("all values are cold", || {
+        number(client, "tiering_changed_bytes") + number(client, "tiering_clean_bytes") == 0
+    });
+}
+
+fn value(key: u64, version: u64) -> String {
+    format!("{key:08}{version:08}").repeat(VALUE_BYTES / 16)
+}
+
+/// Half of the keys are strings, and half are hashes.
+fn write_line(key: u64, version: u64) -> String {
+    let command = if key.is_multiple_of(2) { format!("SET k{key}") } else { format!("HSET k{key} f") };
+    format!("{command} {}", value(key, version))
+}
+
+fn read_line(key: u64) -> String {
+    if key.is_multiple_of(2) { format!("GET k{key}") } else { format!("HGET k{key} f") }
+}
+
+fn write_all(server: &Server, version: u64) {
+    send_all(&mut server.client(), (0..KEY_COUNT).map(|key| write_line(key, version)));
+}
+
+/// Reads all keys in pipelines, and checks that the memory has kept its limit.
+fn assert_has_all(server: &Server, version: u64) {
+    let mut client = server.client();
+    for keys in Vec::from_iter(0..KEY_COUNT).chunks(100) {
+        keys.iter().for_each(|key| client.send_line(&read_line(*key)));
+        keys.iter().for_each(|key| assert!(client.reply().text() == value(*key, version), "key {key}"));
+    }
+    assert!(number(&mut client, "tiering_cold_keys") > KEY_COUNT / 2);
+    assert!(number(&mut client, "used_memory_peak") < MAXMEMORY / 2 * 3, "{}", client.run("INFO memory").text());
+}
+
+#[test]
+fn each_type_comes_back_as_it_was() {
+    let [plain, tiered] = [Server::start(), Server::start_with(EAGER_TIERING)];
+    [&plain, &tiered].into_iter().for_each(|server| fill(&mut server.client(), &USUAL));
+    let mut client = tiered.client();
+    // The changes give expiries to the fields of the hashes, which then stay in memory.
+    for cold_types in [12, 11, 11] {
+        wait_until_cold(&mut client);
+        assert!(number(&mut client, "tiering_cold_keys") >= cold_types * USUAL.len() as u64);
+        assert_eq!(digest(&tiered), digest(&plain));
+        for key in ValueType::ALL.into_iter().flat_map(|one| USUAL.map(|size| key(one, size))) {
+            for line in ["OBJECT ENCODING", "PEXPIRETIME", "TYPE"].map(|command| format!("{command} {key}")) {
+                assert_eq!(client.run(&line), plain.client().run(&line), "{line}");
+            }
+        }
+        [&plain, &tiered].into_iter().for_each(|server| change(server, 200, &USUAL));
+    }
+}
+
+#[test]
+fn only_commands_that_need_a_value_read_it_and_they_hold_no_lock_meanwhile() {
+    let server = Server::start_with(EAGER_TIERING);
+    let mut client = server.client();
+    check(&mut client, "MSET a 1 b 2 c 3 d 4 e 5 f 6 g 7\nRPUSH l x y\nHSET h f v\nSADD s 1");
+    wait_until_cold(&mut client);
+    check(
+        &mut client,
+        "EXISTS a l => :2\nTYPE h => +hash\nEXPIRE a 1000 => :1\nPERSIST a => :1\nTTL a => :-1\nTOUCH a => :1
+         WATCH l\nUNWATCH\nSET b new\nMSET c new\nSETNX d new => :0\nDEL e => :1\nUNLINK s => :1",
+    );
+    assert_eq!(number(&mut client, "tiering_reads"), 0);
+    check(
+        &mut client,
+        "MGET a d => [\"1\" \"4\"]\nSET f new GET => \"6\"\nEVAL \"return redis.call('incr',KEYS[1])\" 1 g => :8",
+    );
+    check(&mut client, "MULTI\nLPOP l\nHGET h f\nEXEC => [\"x\" \"v\"]");
+    assert_eq!(["tiering_reads", "tiering_blocking_reads"].map(|field| number(&mut client, field)), [6, 0]);
+    wait_until_cold(&mut client);
+    check(&mut client, "EVAL \"return redis.call('get','a')\" 0 => \"1\"");
+    assert_eq!(number(&mut client, "tiering_blocking_reads"), 1);
+}
+
+#[test]
+fn cooling_changes_no_watch_and_swapped_databases_keep_their_values() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, EAGER_TIERING);
+    let mut client = server.client();
+    check(&mut client, "SET k zero\nSELECT 1\nSET k one\nWATCH k");
+    wait_until_cold(&mut client);
+    check(&mut client, "MULTI\nGET k\nEXEC => [\"one\"]");
+    for expected in ["zero", "one", "zero"] {
+        check(&mut client, "BGREWRITEAOF\nSWAPDB 0 1");
+        wait_for_job(&server, "aof_rewrite_in_progress");
+        wait_until_cold(&mut client);
+        assert_eq!(client.run("GET k").text(), expected);
+    }
+    let server = server.kill_and_restart(&directory, EAGER_TIERING);
+    check(&mut server.client(), "GET k => \"one\"\nSELECT 1\nGET k => \"zero\"");
+}
+
+#[test]
+fn four_times_the_memory_is_overwritten_restarted_replicated_and_imported() {
+    let [directory, of_snapshot] = [(); 2].map(|()| DataDirectory::new());
+    let server = Server::start_on(&directory, LIMITED);
+    (0..3).for_each(|version| write_all(&server, version));
+    assert_has_all(&server, 2);
+    let server = server.kill_and_restart(&directory, LIMITED);
+    assert_has_all(&server, 2);
+    let replica = Server::start_with(LIMITED);
+    follow(&replica, &server);
+    check(&mut server.client(), "BGSAVE");
+    wait_until("the snapshot has begun", || fs::read_dir(directory.path("")).unwrap().count() > 2);
+    write_all(&server, 3);
+    assert_in_sync(&server, &replica);
+    assert_has_all(&replica, 3);
+    wait_for_job(&server, "rdb_bgsave_in_progress");
+    fs::copy(directory.path("dump.rdb"), of_snapshot.path("dump.rdb")).unwrap();
+    assert_has_all(&Server::start_on(&of_snapshot, LIMITED), 2);
+}
+
+#[test]
+fn a_replica_takes_more_than_its_memory_from_servers_without_tiering() {
+    for primary in [Server::start_with(OPTIONS), Server::start_redis(OPTIONS)] {
+        write_all(&primary, 0);
+        let replica = Server::start_with(LIMITED);
+        follow(&replica, &primary);
+        assert_has_all(&replica, 0);
+    }
+}
+
+#[test]
+fn tiering_is_turned_on_and_off_for_existing_data() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, &[]);
+    write_all(&server, 0);
+    check(&mut server.client(), "BGREWRITEAOF");
+    wait_for_job(&server, "aof_rewrite_in_progress");
+    let server = server.kill_and_restart(&directory, LIMITED);
+    assert_has_all(&server, 0);
+    let expected = digest(&server);
+    assert_eq!(digest(&server.kill_and_restart(&directory, &[])), expected);
+}
+
+#[test]
+fn a_kill_during_compactions_and_reads_loses_no_acknowledged_write() {
+    let (directory, mut random) = (DataDirectory::new(), Random::new(seed_from_environment("CAIRN_TIERING_SEED")));
+    let (mut server, mut versions) = (Server::start_on(&directory, LIMITED), vec![0; KEY_COUNT as usize]);
+    write_all(&server, 0);
+    for _ in 0..3 {
+        let mut client = server.client();
+        check(&mut client, "BGREWRITEAOF");
+        for _ in 0..200 + random.below(2000) {
+            let key = random.below(versions.len());
+            assert!(client.run(&read_line(key as u64)).text() == value(key as u64, versions[key]), "key {key}");
+            versions[key] += 1;
+            assert!(!client.run(&write_line(key as u64, versions[key])).is_error());
+        }
+        (0..100).for_each(|key| client.send_line(&read_line(key)));
+        server = server.kill_and_restart(&directory, LIMITED);
+    }
+    let mut client = server.client();
+    (0..).zip(versions).for_each(|(key, version)| assert!(client.run(&read_line(key)).text() == value(key, version)));
+}
+
+#[test]
+fn the_policy_applies_only_above_the_limit_for_the_data() {
+    let server = Server::start_with(&[LIMITED, &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let mut client = server.client();
+    write_all(&server, 0);
+    assert_eq!((number(&mut client, "evicted_keys"), client.run("DBSIZE")), (0, Reply::Integer(KEY_COUNT as i64)));
+    check(&mut client, "CONFIG SET tiering-max-bytes 100mb");
+    wait_until("keys are evicted", || {
+        number(&mut client, "tiering_cold_bytes") + number(&mut client, "used_memory") < 101 << 20
+    });
+    assert!((KEY_COUNT / 3..KEY_COUNT / 3 * 2).contains(&number(&mut client, "evicted_keys")));
+    check(&mut client, "CONFIG SET maxmemory-policy noeviction tiering-max-bytes 50mb");
+    assert!(client.run("SET new value").error().starts_with("OOM"));
+}
+
+#[test]
+fn a_request_cannot_load_more_than_the_memory_but_a_script_can_read_it() {
+    let server = Server::start_with(LIMITED);
+    let mut client = server.client();
+    write_all(&server, 0);
+    let keys: String = (0..KEY_COUNT).step_by(2).map(|key| format!(" k{key}")).collect();
+    assert!(client.run(&format!("MGET{keys}")).error().starts_with("OOM"));
+    let script =
+        format!("local n = 0 for i = 0, {KEY_COUNT} - 1, 2 do n = n + redis.call('strlen', 'k' .. i) end return n");
+    assert_eq!(client.command(&["EVAL", &script, "0"]), Reply::Integer(KEY_COUNT as i64 / 2 * VALUE_BYTES as i64));
+    assert_has_all(&server, 0);
+}
+
+#[test]
+fn a_damaged_value_gives_an_error_until_it_is_replaced() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, EAGER_TIERING);
+    let mut client = server.client();
+    check(&mut client, "MSET {a}1 first-value {a}2 second-value {a}3 third-value");
+    wait_until_cold(&mut client);
+    let path = &directory.log_files("slots-")[0];
+    for text in [&b"first-value"[..], b"third-value"] {
+        let at = fs::read(path).unwrap().windows(text.len()).position(|bytes| bytes == text).unwrap();
+        fs::File::options().write(true).open(path).unwrap().write_all_at(b"X", at as u64).unwrap();
+    }
+    for line in ["GET {a}1", "APPEND {a}1 x", "RENAME {a}1 {a}2"] {
+        assert!(client.run(line).error().starts_with("IOERR"), "{line}");
+    }
+    assert!(client.run("SAVE").is_error());
+    check(&mut client, "CONFIG SET stop-writes-on-bgsave-error no");
+    check(
+        &mut client,
+        "GET {a}2 => \"second-value\"\nEXISTS {a}1 => :1\nSET {a}1 new => +OK\nDEL {a}3 => :1\nBGREWRITEAOF",
+    );
+    wait_for_job(&server, "aof_rewrite_in_progress");
+    assert!(server.log().contains("cannot be read from the log of slot 15495"), "{}", server.log());
+    let server = server.kill_and_restart(&directory, EAGER_TIERING);
+    check(&mut server.client(), "MGET {a}1 {a}2 => [\"new\" \"second-value\"]");
+}
+
+#[test]
+fn indexes_find_cold_documents() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, EAGER_TIERING);
+    let mut client = server.client();
+    check(&mut client, "HSET d1 t \"red shoes\"\nHSET d2 t \"blue shoes\"\nHSET d3 t \"red hat\"");
+    wait_until_cold(&mut client);
+    check(&mut client, "FT.CREATE i SCHEMA t TEXT\nEXPIRE d1 10000\nDEL d3");
+    let query = "FT.SEARCH i red => [:1 \"d1\" [\"t\" \"red shoes\"]]";
+    check(&mut client, query);
+    check(&mut server.kill_and_restart(&directory, EAGER_TIERING).client(), query);
+}
+
+#[test]
+fn tiering_needs_the_log_and_a_limit() {
+    for (arguments, reason) in
+        [(["--appendonly", "no"], "needs appendonly yes"), (["--maxmemory", "0"], "needs a maxmemory")]
+    {
+        let exit = run_to_exit(&[LIMITED, &arguments].concat(), "");
+        assert!(exit.output.contains(reason), "{}", exit.output);
+        let error = Server::start_with(LIMITED).client().command(&["CONFIG", "SET", &arguments[0][2..], arguments[1]]);
+        assert!(error.error().contains(reason), "{error:?}");
+    }
+    check(&mut Server::start_with(LIMITED).client(), "CONFIG GET save => [\"save\" \"\"]");
+}
+
+/// `tests/fixtures/make-tiering` has written this log.
+#[test]
+fn the_stored_images_open_with_and_without_tiering() {
+    for options in [EAGER_TIERING, &[]] {
+        let (directory, fixture) =
+            (Directory::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/tiering-v1/cairn-log"));
+        fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+        for file in fs::read_dir(fixture).unwrap().map(|entry| entry.unwrap()) {
+            fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+        }
+        assert_eq!(cairn(&["check", directory.path("data").to_str().unwrap()]).code, 0);
+        check(
+            &mut directory.serve("data", options).client(),
+            "GET {t}string => \"ab\"\nLRANGE {t}list 0 -1 => [\"a\" \"b\"]\nHGET {t}hash b => \"2\"
+             PEXPIRETIME {t}hash => :4000000000000\nXLEN {t}stream => :2\nJSON.GET {t}json => \"[1,2]\"",
+        );
+    }
+}

@@ -757,10 +757,12 @@ mod tests {
             version.read_log(one, &mut buffer).and_then(|records| records.check_all()).unwrap_err()
         };
         let (first, second, third) = (record(one, 3, b"a"), record(one, 5, b"b"), record(one, 7, b"c"));
-        let fault = refused([first.clone(), second.clone(), record(one, 5, b"c")]);
-        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 5, found: 5 });
+        let fault = refused([first.clone(), second.clone(), record(one, 4, b"c")]);
+        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 5, found: 4 });
         assert_eq!((fault.file.as_str(), fault.offset), ("slots-0000", 4096 + 80));
-        assert_eq!(fault.to_string(), "slot 1: slots-0000 at 4176: record 5 follows record 5");
+        assert_eq!(fault.to_string(), "slot 1: slots-0000 at 4176: record 4 follows record 5");
+        let fault = refused([first.clone(), second.clone(), record(one, 5, b"c")]);
+        assert_eq!(fault.cause, SlotFaultCause::LogChecksum);
         let fault = refused([first.clone(), second.clone(), record(one, 9, b"c")]);
         assert_eq!(fault.cause, SlotFaultCause::AboveLastSequence { last: 8, found: 9 });
         let fault = refused([first.clone(), second.clone(), record(slot(2), 7, b"c")]);

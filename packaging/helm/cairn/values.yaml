@@ -55,6 +55,7 @@ cluster:
     limits: { memory: 256Mi }
 
 # Lines of the configuration file, for example "replica-acks 1" or "maxmemory-policy allkeys-lhd". The server gets them unchanged.
+# With "tiering yes", the data can be larger than the memory. The volume then needs 2.5 times the size of the data.
 config: []
 
 # The volume of each pod. Kubernetes refuses to change these values for an installed release.

@@ -128,6 +128,7 @@ pub fn resetstat(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     engine.statistics.error_counts.lock().clear();
     engine.statistics.command_log(LogKind::Slow).reset_totals();
     engine.statistics.rates.reset();
+    engine.keyspace.tiers().into_iter().for_each(|tiers| tiers.counts.reset());
     engine.cluster.transactions.reset_prefixes();
     LAZYFREE_QUEUE.reset_freed_count();
     cx.reply.ok();

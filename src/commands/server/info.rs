@@ -43,6 +43,8 @@ enum Shown {
     WithAll,
     WithEverything,
     OnlyByName,
+    /// By default if tiering is on, and otherwise only by name.
+    WithTiering,
 }
 
 /// Section of INFO. `alias` is a second name.
@@ -63,7 +65,7 @@ static SECTIONS: &[Section] = &[
     section("clients", Shown::ByDefault, clients),
     section("memory", Shown::ByDefault, memory),
     section("persistence", Shown::ByDefault, persistence),
-    section("tiering", Shown::WithAll, super::info_tiering::tiering),
+    section("tiering", Shown::WithTiering, super::info_tiering::tiering),
     section("threads", Shown::ByDefault, info_extras::threads),
     section("stats", Shown::ByDefault, stats),
     section("replication", Shown::ByDefault, replication),
@@ -85,9 +87,9 @@ static SECTIONS: &[Section] = &[
 
 /// INFO [section ...]
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let used_bytes = read_used_bytes(cx);
+    let (used_bytes, has_tiers) = (read_used_bytes(cx), cx.engine().keyspace.has_tiers());
     let mut text = InfoText { lines: Vec::with_capacity(8 * 1024), db_counts: None, used_bytes };
-    for section in SECTIONS.iter().filter(|section| is_requested(section, &args[1..])) {
+    for section in SECTIONS.iter().filter(|section| is_requested(section, &args[1..], has_tiers)) {
         if !text.lines.is_empty() {
             text.lines.extend_from_slice(b"\r\n");
         }
@@ -97,18 +99,16 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-fn is_requested(section: &Section, requested: &[&[u8]]) -> bool {
+fn is_requested(section: &Section, requested: &[&[u8]], has_tiers: bool) -> bool {
     let is_named = |name: &str| requested.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let is_all = match section.shown {
+    let shown = if has_tiers && section.shown == Shown::WithTiering { Shown::ByDefault } else { section.shown };
+    let is_all = match shown {
         Shown::ByDefault | Shown::WithAll => is_named("all") || is_named("everything"),
         Shown::WithEverything => is_named("everything"),
-        Shown::OnlyByName => false,
+        Shown::OnlyByName | Shown::WithTiering => false,
     };
     let is_default = requested.is_empty() || is_named("default");
-    is_all
-        || is_default && section.shown == Shown::ByDefault
-        || is_named(section.name)
-        || section.alias.is_some_and(is_named)
+    is_all || is_default && shown == Shown::ByDefault || is_named(section.name) || section.alias.is_some_and(is_named)
 }
 
 /// Text of the reply. Writing to memory cannot fail, so the results of `write!` are ignored.

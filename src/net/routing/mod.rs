@@ -47,6 +47,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::topology::NodeIndex;
 use crate::cluster::{NodeId, Topology};
+use crate::engine::clients::flag;
 use crate::engine::{Engine, Session};
 use crate::execution::registry::Command;
 use crate::execution::spread::Spread;
@@ -153,6 +154,8 @@ pub struct Router {
     /// See `session_state::capture_for_shards`. The version is 0 before the first capture.
     state: Vec<u8>,
     state_version: u64,
+    /// The id of the user and the flag NO-EVICT, as the open shard sessions have them.
+    protection: (Option<u64>, bool),
     /// True if the session may have changed since the last capture.
     has_run_here: bool,
     /// The slots of the watched keys, each with the node that watches it.
@@ -184,6 +187,7 @@ impl Router {
             is_stalled: false,
             state: Vec::new(),
             state_version: 0,
+            protection: (None, false),
             has_run_here: true,
             watches: Vec::new(),
             writes: Vec::new(),
@@ -236,6 +240,7 @@ impl Router {
         }
         if std::mem::take(&mut self.has_run_here) {
             self.capture_session(client.session);
+            self.share_protection(client);
         }
         self.is_stalled = false;
         self.follow_topology(client);
@@ -256,6 +261,19 @@ impl Router {
                 if std::mem::take(&mut route.is_watching) {
                     route.push_command(&[b"CLUSTER", b"PART", b"UNWATCH"], Expected::Discarded);
                 }
+            }
+        }
+    }
+
+    /// Tells idle shard sessions about a new user and about NO-EVICT. Otherwise a shard could close them, and so the client.
+    fn share_protection(&mut self, client: &mut Client<'_>) {
+        let new = (client.session.user().map(|user| user.id), client.session.handle.has_flag(flag::NO_EVICT));
+        if std::mem::replace(&mut self.protection, new) == new {
+            return;
+        }
+        for node in 0..self.routes.len() {
+            if self.routes[node].as_ref().is_some_and(|route| route.is_open() && route.is_ready()) {
+                self.prepare_route(client, node as NodeIndex);
             }
         }
     }

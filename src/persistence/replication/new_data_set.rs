@@ -52,13 +52,17 @@ impl<'e> NewDataSet<'e> {
     /// Loads a full sync, and makes the log durable.
     pub fn load(&self, format: SyncFormat, source: &mut (dyn Read + Send)) -> Result<SyncHeader, SyncError> {
         let next_sequences = || self.server.keyspace.sequences().iter().map(|sequence| sequence + 1).collect();
-        let mut bases = self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
-        let header = match (format, bases.as_mut().filter(|_| self.server.keyspace.has_tiers())) {
-            (SyncFormat::SlotCopy, Some(bases)) => slot_copy_loader::store(source, &self.server.config.load(), bases)?,
-            (SyncFormat::SlotCopy, None) => {
-                slot_copy_loader::load(source, &self.content, self.server.statistics.workers.len(), bases.as_mut())?
+        let new_bases = || self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
+        let (header, mut bases) = match format {
+            SyncFormat::SlotCopy => {
+                let (thread_count, mut bases) = (self.server.statistics.workers.len(), new_bases());
+                let header = match bases.as_mut().filter(|_| self.server.keyspace.has_tiers()) {
+                    Some(bases) => slot_copy_loader::store(source, &self.server.config.load(), bases)?,
+                    None => slot_copy_loader::load(source, &self.content, thread_count, bases.as_mut())?,
+                };
+                (header, bases)
             }
-            (SyncFormat::Rdb, _) => self.load_snapshot(source, bases.as_mut())?,
+            SyncFormat::Rdb => self.load_snapshot(source, new_bases)?,
         };
         // Read the end mark, if there is one.
         std::io::copy(source, &mut std::io::sink())?;
@@ -70,37 +74,34 @@ impl<'e> NewDataSet<'e> {
         Ok(header)
     }
 
-    fn load_snapshot(
+    /// Calls `new_bases` as late as possible, because the commands in a snapshot cannot run while its lock is held.
+    fn load_snapshot<'l>(
         &self,
         source: &mut dyn Read,
-        bases: Option<&mut BaseWriter<'_>>,
-    ) -> Result<SyncHeader, SyncError> {
-        let Some(bases) = bases else {
-            return import::load_snapshot(source, &self.content, None).map_err(SyncError::Invalid);
-        };
-        let (encoder, mut image, mut write_error) =
-            (RecordEncoder::unnumbered(&self.server.keyspace), Vec::new(), None);
+        new_bases: impl Fn() -> Option<BaseWriter<'l>>,
+    ) -> Result<(SyncHeader, Option<BaseWriter<'l>>), SyncError> {
+        let has_tiers = self.server.keyspace.has_tiers() && self.log.is_some();
+        let encoder = RecordEncoder::unnumbered(&self.server.keyspace);
+        let (mut bases, mut image, mut write_error) = (None, Vec::new(), None);
         let mut store_image = |slot: SlotId, db: DbIndex, entry: EntryRef<'_>| {
             if !encoder.needs_whole(entry) {
                 return Ok(false);
             }
             image.clear();
             encoder.image(slot, db, entry, &mut image);
+            let bases = bases.get_or_insert_with(|| new_bases().expect("tiering needs the log"));
             bases.add_run(slot, &image).map(|()| true).map_err(|error| write_error.insert(error).to_string())
         };
-        let header = import::load_snapshot(source, &self.content, Some(&mut store_image));
+        let header = import::load_snapshot(source, &self.content, has_tiers.then_some(&mut store_image));
         let header = header.map_err(|reason| write_error.map_or(SyncError::Invalid(reason), SyncError::from))?;
-        let keyspace = &self.content.keyspace;
-        bases.add_keys(
-            &LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(encoder)),
-            keyspace,
-            &mut NoPacer,
-            &|| Ok(()),
-        )?;
-        if self.server.keyspace.has_tiers() {
+        let (keyspace, mut bases) = (&self.content.keyspace, bases.or_else(new_bases));
+        let reader = LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(encoder));
+        bases.as_mut().map_or(Ok(()), |bases| bases.add_keys(&reader, keyspace, &mut NoPacer, &|| Ok(())))?;
+        drop(reader);
+        if has_tiers {
             SlotId::all().for_each(|slot| clear_slot(&self.content, slot));
         }
-        Ok(header)
+        Ok((header, bases))
     }
 
     /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new data.

@@ -125,6 +125,12 @@ pub struct ReadCounts {
     pub errors: SharedCounter,
 }
 
+impl ReadCounts {
+    pub fn reset(&self) {
+        [&self.reads, &self.read_nanos, &self.blocking_reads, &self.errors].into_iter().for_each(SharedCounter::reset);
+    }
+}
+
 /// The logs into which positions point. After a publication, the slots switch to the new logs one by one.
 struct Logs {
     old: Arc<dyn ImageLogs>,

@@ -18,6 +18,8 @@ use crate::tool::shell::shell_word;
 const FREE_MB_MIN: u64 = 1024;
 const TEST_MB: u64 = 32;
 const SYNC_COUNT: usize = 15;
+const READ_COUNT: usize = 101;
+const READ_US_MAX: u64 = 2000;
 const MB_PER_SECOND_MIN: u64 = 50;
 const SYNC_MS_MAX: f64 = 100.0;
 /// With `appendfsync always`, each write waits for a sync.
@@ -99,7 +101,27 @@ fn examine(config: &Config, dir: &Path, next_step: &str) -> io::Result<Vec<Findi
     let speed =
         Finding::new("disk-speed", format!("It writes {mb_per_second} MB a second, and a sync takes {sync_ms:.1} ms."));
     findings.push(speed.warn_if(is_slow, "Writes can wait for the disk.", relocate("a faster disk")));
+    if config.tiering {
+        let read_us = measure_reads(dir)?;
+        let finding = Finding::new("disk-reads", format!("A random read takes {read_us} µs."));
+        findings.push(finding.warn_if(read_us > READ_US_MAX, "Each cold value waits this long.", relocate("an SSD")));
+    }
     Ok(findings)
+}
+
+/// Returns the median time to read a page as tiering does, in microseconds.
+fn measure_reads(dir: &Path) -> io::Result<u64> {
+    let (file, mut megabyte) = (Disk::existing(dir)?.create_temporary()?, vec![0; 1 << 20]);
+    random::entropy(&mut megabyte);
+    (0..TEST_MB).try_for_each(|at| file.write_at(&megabyte, at << 20))?;
+    file.sync()?;
+    let read_nanos = |_| {
+        let (began, page) = (clock::ticks(), random::below(TEST_MB << 8));
+        file.read_uncached(&mut megabyte[..4096], page * 4096).map(|()| clock::ticks().nanos_since(began))
+    };
+    let mut nanos = (0..READ_COUNT).map(read_nanos).collect::<io::Result<Vec<_>>>()?;
+    nanos.sort_unstable();
+    Ok(nanos[READ_COUNT / 2] / 1000)
 }
 
 /// Returns the speed of long writes in MB a second, and the median time of a small synced write in milliseconds.

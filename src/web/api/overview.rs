@@ -19,7 +19,7 @@ use crate::web::{history, refusals};
 /// Time limit for the reply of a node. It is short, because the page waits for all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
-const SHOWN_FIELDS: [&str; 19] = [
+const SHOWN_FIELDS: [&str; 20] = [
     "aof_enabled",
     "cairn_commit",
     "cairn_version",
@@ -36,6 +36,7 @@ const SHOWN_FIELDS: [&str; 19] = [
     "search_index",
     "server_time_usec",
     "slave",
+    "tiering_",
     "total_commands_processed",
     "total_error_replies",
     "write_error",

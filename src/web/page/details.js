@@ -2,7 +2,7 @@
 
 import { reasonOf, request, sleep } from "./api.js";
 import { button, byId, choice, element, factList, inputById, table, update } from "./dom.js";
-import { bytes, counted, duration, exact } from "./format.js";
+import { bytes, counted, duration, exact, percent } from "./format.js";
 import { recentRefusals } from "./refusals.js";
 import { versionOf } from "./shards.js";
 
@@ -44,6 +44,18 @@ function crossShardFacts(info) {
   };
 }
 
+/** @param {Record<string, string>} info @returns {Record<string, string>} */
+function tieringFacts(info) {
+  if (info.tiering_enabled !== "1") return {};
+  const [reads, hits] = [Number(info.tiering_reads), Number(info.keyspace_hits)];
+  const latency = duration(Number(info.tiering_read_usec) / Math.max(reads, 1));
+  return {
+    "In memory": bytes(Number(info.used_memory)),
+    "Only on the disk": `${bytes(Number(info.tiering_cold_bytes))} in ${counted(Number(info.tiering_cold_keys), "key")}`,
+    "Cold reads": `${percent((100 * reads) / Math.max(hits, reads, 1))} of all reads, ${latency} on average`,
+  };
+}
+
 /** @param {Member} node */
 function logState(node) {
   const { figures, error } = node;
@@ -62,6 +74,7 @@ function logState(node) {
   return factList({
     Writes: writeState(node),
     ...(info.aof_enabled === "1" ? logFacts : withoutLog),
+    ...tieringFacts(info),
     ...crossShardFacts(info),
     Version: versionOf(node),
   });

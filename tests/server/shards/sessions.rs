@@ -7,6 +7,14 @@ use crate::atomic_moves::{begin_move, wait_for_end};
 use crate::support::{Protocol, Reply, check, wait_until};
 
 #[test]
+fn a_client_outlives_its_former_user() {
+    let nodes = start_shards("ggg", &[]);
+    let mut client = nodes[0].standalone();
+    check(&mut client, "ACL SETUSER old on nopass ~* +@all\nAUTH old x\nSET a 1\nSET b 1\nSET c 1\nAUTH default x");
+    check(&mut client, "ACL DELUSER old => :1\nGET a => \"1\"\nGET b => \"1\"\nGET c => \"1\"");
+}
+
+#[test]
 fn the_rights_of_the_user_hold_on_each_shard() {
     let nodes = start_shards("ggg", &[]);
     check(&mut nodes[0].standalone(), "ACL SETUSER app on >secret ~a ~b +@all -incr\nCONFIG SET requirepass other");

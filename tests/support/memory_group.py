@@ -9,7 +9,7 @@ from pathlib import Path
 NUMBERS = itertools.count()
 
 
-def find_controller():
+def find_controller() -> tuple[int, Path]:
     """Returns the version of the memory controller, and its root. In version 2, no other group with processes
     can limit its children."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
@@ -22,7 +22,7 @@ def find_controller():
 
 
 class Group:
-    def __init__(self, limit_bytes):
+    def __init__(self, limit_bytes: int) -> None:
         self.version, parent = find_controller()
         self.path = parent / f"cairn-test-{os.getpid()}-{next(NUMBERS)}"
         self.path.mkdir()
@@ -34,16 +34,16 @@ class Group:
         if (self.path / swap[0]).exists():
             (self.path / swap[0]).write_text(str(swap[1]))
 
-    def enter(self):
+    def enter(self) -> None:
         """Moves the calling process into the group."""
         (self.path / "cgroup.procs").write_text(str(os.getpid()))
 
-    def kills(self):
+    def kills(self) -> int:
         """Returns how many processes the kernel has killed for lack of memory."""
         events = self.path / ("memory.oom_control" if self.version == 1 else "memory.events")
         return int(dict(line.split() for line in events.read_text().splitlines())["oom_kill"])
 
-    def remove(self):
+    def remove(self) -> None:
         while (self.path / "cgroup.procs").read_text():
             time.sleep(0.05)
         self.path.rmdir()
