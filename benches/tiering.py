@@ -196,14 +196,15 @@ def main() -> None:
     for value_bytes in arguments.value_bytes:
         with tempfile.TemporaryDirectory(prefix="cairn-tiering-") as scratch, ExitStack() as cleanup:
             measure_disk(Path(scratch, "raw"), 2 * limit_mb, arguments.seconds)
-            generator = [program.parent / "examples" / "cairn-load", "--value-kind", "random", "--value-bytes", value_bytes]
+            values = ["--value-kind", "random", "--value-bytes", value_bytes]
+            generator = [program.parent / "examples" / "cairn-load", *values]
             both = []
             for name in ["cairn"] if arguments.alone else ["cairn", "kvrocks"]:
                 folder, port, group = Path(scratch, name), free_port(), Group(limit_mb * MB)
                 folder.mkdir()
                 cleanup.callback(group.remove)
-                is_cairn = name == "cairn"
-                command = cairn_command(program, folder, port, limit_mb) if is_cairn else kvrocks_command(folder, port, limit_mb)
+                place = (folder, port, limit_mb)
+                command = cairn_command(program, *place) if name == "cairn" else kvrocks_command(*place)
                 both.append(one := Contender(command, port, folder, group, generator))
                 one.start()
                 cleanup.callback(lambda one=one: one.server.kill())  # type: ignore[misc]

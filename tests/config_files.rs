@@ -47,7 +47,7 @@ fn the_page_of_directives_is_up_to_date() {
 }
 
 #[test]
-fn the_files_for_a_cache_and_a_cluster_node_load() {
+fn the_example_files_load() {
     let cache = load_file(&in_repository("config/cache.conf")).config;
     assert!(config::directives_without_effect(&cache).is_empty());
     assert!(!cache.appendonly && cache.save.is_empty());
@@ -57,6 +57,8 @@ fn the_files_for_a_cache_and_a_cluster_node_load() {
     assert_eq!((node.port, node.databases), (7000, 1));
     let member = load_file(&in_repository("config/group-node.conf")).config;
     assert_eq!((member.standalone_port, member.databases), (6379, 16));
+    let tiered = load_file(&in_repository("config/tiered.conf")).config;
+    assert!(tiered.tiering && tiered.save.is_empty() && tiered.tiering_max_bytes > tiered.maxmemory);
 }
 
 #[test]

@@ -293,7 +293,8 @@ def backup(start):
 def check_cold_strings(server, count, length):
     assert server.run("DBSIZE") == count
     numbers = random.sample(range(count), 20_000)
-    assert server.client.run_all([("GET", f"key:{number}") for number in numbers]) == [value_of(it, length) for it in numbers]
+    replies = server.client.run_all([("GET", f"key:{number}") for number in numbers])
+    assert replies == [value_of(number, length) for number in numbers]
 
 
 def tiering(start):

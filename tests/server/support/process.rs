@@ -220,10 +220,11 @@ impl Server {
         let log = File::options().create(true).append(true).open(directory.path("log")).expect("open the log");
         let log_start = log.metadata().expect("the length of the log").len();
         let workers = requested_workers().filter(|_| command.get_program() == server_binary());
-        let is_tiered = std::env::var_os("CAIRN_TEST_TIERING").is_some() && command.get_program() == server_binary();
+        // A peer gets the same `maxmemory`, so that its replies stay comparable.
+        let tiering = if command.get_program() == server_binary() { EAGER_TIERING } else { &EAGER_TIERING[4..] };
         let child = command
             .args(file)
-            .args(EAGER_TIERING.iter().filter(|_| is_tiered))
+            .args(tiering.iter().filter(|_| std::env::var_os("CAIRN_TEST_TIERING").is_some()))
             .args(workers.map(|count| format!("--io-threads {count}")))
             .args(["--port", &port.to_string(), "--enable-debug-command", "yes", "--dir"])
             .arg(directory.path(""))
