@@ -171,7 +171,7 @@ def run(both: list[Contender], key_count: int, data_bytes: int, seconds: float) 
         Path("/proc/sys/vm/drop_caches").write_text("1")
         return {"seconds": one.start()}
 
-    paced = ("--clients", 4, "--rate", HOT_RATE, "--seconds", seconds)
+    paced = ("--rate", HOT_RATE, "--seconds", seconds)
     writes = ("--mix", "set", "--pipeline", 16, "--seconds", TIMEOUT_S, "--operations", key_count)
     compare("first load", both, load(*writes, "--order", "sequential"), 1)
     compare("uniform GET, pipeline 16", both, load("--pipeline", 16, "--seconds", seconds), ROUNDS)
