@@ -14,6 +14,7 @@
 //! command that removes or replaces unread data waits until this data is in the spool.
 //!
 //! For a cold value, the scan and the writers only note its position. The job's thread reads it later, without a lock.
+//! The number of such notes has a limit.
 //!
 //! The progress in a slot changes only under the lock of this slot. One gauge counts all memory of the reader.
 
@@ -50,6 +51,8 @@ const STEP_BYTES: usize = 16 << 10;
 const KEYS_WITHOUT_DEBT: usize = 7;
 /// Cold values are read after the scan of their slot, or when there are this many. Neighbours then share a read.
 const COLD_VALUES_MAX: usize = 4096;
+/// If this many wait for the job's thread, a writer reads its cold values itself.
+const WAITING_COLD_VALUES_MAX: usize = 4 * COLD_VALUES_MAX;
 
 /// Encoder for the keys that a [`LiveReader`] reads. All methods append to `out`. The encoded keys must be valid in any
 /// order. The parts of one large key always stay in order: start, items, end.
@@ -350,7 +353,8 @@ impl LiveReader {
                 batch_bytes += ITEM_BYTES;
                 cursor = db.scan(cursor as u32, &self.hasher, |entry| {
                     if progress.saved.is_empty() || !progress.saved.contains(&(index, self.hasher.hash(entry.key()))) {
-                        batch_bytes += ITEM_BYTES + entry.memory_bytes().min(STEP_BYTES);
+                        let cold_bytes = entry.position().map(|position| position.bytes() as usize);
+                        batch_bytes += ITEM_BYTES + cold_bytes.unwrap_or_else(|| entry.memory_bytes()).min(STEP_BYTES);
                         entry.prefetch_inline_bytes(0);
                         entries.push(entry);
                     }
@@ -376,10 +380,10 @@ impl LiveReader {
         db: DbIndex,
         entries: Vec<StoredEntry<'_>>,
     ) -> Vec<(LargeKey, UnreadItems)> {
-        let (mut large_keys, form) = (Vec::new(), self.output.encoder.form());
+        let (mut large_keys, mut cold_values, form) = (Vec::new(), Vec::new(), self.output.encoder.form());
         let entries = entries.into_iter().filter_map(|entry| {
             if let Some(value) = tiers.and_then(|tiers| tiers.cold_value(id, db, entry)) {
-                self.cold_values.lock().push(value);
+                cold_values.push(value);
                 return None;
             }
             let entry = entry.load().map_err(|error| self.output.spool.fail(error.into())).ok()?;
@@ -397,7 +401,28 @@ impl LiveReader {
             self.output.encoder.keys(id, db, &entries, &mut bytes);
             self.small_keys.lock().push(&self.output.spool, bytes, entries.len());
         }
+        if let Some(tiers) = tiers.filter(|_| !cold_values.is_empty()) {
+            self.add_cold_values(tiers, cold_values);
+        }
         large_keys
+    }
+
+    /// Leaves the values to the job's thread, or reads them into the spool if it has fallen behind.
+    fn add_cold_values(&self, tiers: &Tiers, mut values: Vec<ColdValue>) {
+        let mut waiting = self.cold_values.lock();
+        if waiting.len() < WAITING_COLD_VALUES_MAX {
+            return waiting.append(&mut values);
+        }
+        drop(waiting);
+        tiers.counts.blocking_reads.add(values.len() as u64);
+        let outcome = tiers.read_all::<io::Error>(&mut values, |value, entry| {
+            let mut bytes = Vec::new();
+            self.note_features(value.db, entry);
+            self.output.encoder.cold_key(value.slot, value.db, entry, &mut bytes);
+            self.small_keys.lock().push(&self.output.spool, bytes, 1);
+            Ok(())
+        });
+        outcome.unwrap_or_else(|error| self.output.spool.fail(error));
     }
 
     /// Begins to read the values of these keys.

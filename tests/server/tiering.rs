@@ -140,6 +140,24 @@ fn four_times_the_memory_is_overwritten_restarted_replicated_and_imported() {
 }
 
 #[test]
+fn a_writer_that_overtakes_a_snapshot_by_far_reads_the_old_values_itself() {
+    const COUNT: u64 = 60_000;
+    let [directory, of_snapshot] = [(); 2].map(|()| DataDirectory::new());
+    let server = Server::start_on(&directory, EAGER_TIERING);
+    let mut client = server.client();
+    send_all(&mut client, (0..COUNT).map(|key| format!("SET {{{}}}{key} old{key}", key % 100)));
+    let before = digest(&server);
+    wait_until_cold(&mut client);
+    check(&mut client, "CONFIG RESETSTAT\nCONFIG SET rdb-key-save-delay 100\nBGSAVE");
+    wait_until("the snapshot has begun", || fs::read_dir(directory.path("")).unwrap().count() > 2);
+    check(&mut client, "FLUSHDB");
+    assert!(number(&mut client, "tiering_blocking_reads") > 0);
+    wait_for_job(&server, "rdb_bgsave_in_progress");
+    fs::copy(directory.path("dump.rdb"), of_snapshot.path("dump.rdb")).unwrap();
+    assert_eq!(digest(&Server::start_on(&of_snapshot, &[])), before);
+}
+
+#[test]
 fn a_replica_takes_more_than_its_memory_from_servers_without_tiering() {
     for primary in [Server::start_with(OPTIONS), Server::start_redis(OPTIONS)] {
         write_all(&primary, 0);
