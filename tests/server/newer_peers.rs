@@ -109,6 +109,8 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "sentinel-tls-port",
         "standalone-port",
         "standalone-tls-port",
+        "tiering",
+        "tiering-max-bytes",
         "ts-chunk-size-bytes", // from RedisTimeSeries, like the next eight
         "ts-compaction-policy",
         "ts-duplicate-policy",

@@ -62,19 +62,20 @@ fn assert_has_all(server: &Server, version: u64) {
 #[test]
 fn each_type_comes_back_as_it_was() {
     let [plain, tiered] = [Server::start(), Server::start_with(EAGER_TIERING)];
-    [&plain, &tiered].into_iter().for_each(|server| fill(&mut server.client(), &USUAL));
+    follow(&plain, &tiered);
     let mut client = tiered.client();
+    fill(&mut client, &USUAL);
     // The changes give expiries to the fields of the hashes, which then stay in memory.
     for cold_types in [12, 11, 11] {
         wait_until_cold(&mut client);
         assert!(number(&mut client, "tiering_cold_keys") >= cold_types * USUAL.len() as u64);
-        assert_eq!(digest(&tiered), digest(&plain));
+        assert_in_sync(&tiered, &plain);
         for key in ValueType::ALL.into_iter().flat_map(|one| USUAL.map(|size| key(one, size))) {
             for line in ["OBJECT ENCODING", "PEXPIRETIME", "TYPE"].map(|command| format!("{command} {key}")) {
                 assert_eq!(client.run(&line), plain.client().run(&line), "{line}");
             }
         }
-        [&plain, &tiered].into_iter().for_each(|server| change(server, 200, &USUAL));
+        change(&tiered, 200, &USUAL);
     }
 }
 

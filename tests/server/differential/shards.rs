@@ -26,8 +26,9 @@ fn move_slots(nodes: &[Node], count: &AtomicUsize, is_over: &AtomicBool) {
     }
 }
 
-/// Returns false if the shards have refused the command. Then the oracle does not run it either.
-fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> bool {
+/// Returns false if the shards have refused the command. Then the oracle does not run it either. Returns `None` if the
+/// oracle has crashed.
+fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> Option<bool> {
     let tested = pair.tested.try_command(command).unwrap_or_else(|| panic!("{} has no reply", format_command(command)));
     let is_exec = command[0].eq_ignore_ascii_case(b"EXEC");
     let is_about = |word: &str| {
@@ -43,9 +44,9 @@ fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> bool {
         if is_exec {
             pair.queued.update(&[b"DISCARD".to_vec()], &pair.oracle.run("DISCARD"));
         }
-        return false;
+        return Some(false);
     }
-    let oracle = pair.oracle.command(command);
+    let oracle = pair.oracle.try_command(command)?;
     let is_same = tested == oracle || are_equivalent(command, &tested, &oracle, &pair.queued);
     let is_unordered = command[0].to_ascii_uppercase().starts_with(b"GEO") && !tested.is_error() && !oracle.is_error();
     assert!(
@@ -55,7 +56,7 @@ fn compare(pair: &mut Pair, command: &[Vec<u8>], has_watched: bool) -> bool {
         pair.queued
     );
     pair.queued.update(command, &oracle);
-    true
+    Some(true)
 }
 
 #[test]
@@ -64,7 +65,8 @@ fn random_commands_have_the_replies_of_one_server_while_slots_move_needs_valkey(
     println!("CAIRN_DIFF_SEED={seed}");
     let (nodes, directory, mut random) =
         (start_shards("gggg", SHARED_OPTIONS), DataDirectory::new(), Random::new(seed));
-    let oracle = Server::start_program_on(Program::Redis8, &directory, SHARED_OPTIONS);
+    let start_oracle = || Server::start_program_on(Program::Redis8, &directory, SHARED_OPTIONS);
+    let mut oracle = start_oracle();
     crate::tool::cairn(&["cluster", "keep-together", &nodes[0].address(), "--db", "1"]).expect(0, "all keys");
     crate::tool::cairn(&["cluster", "keep-together", &nodes[0].address(), "--db", "0", "--prefix", "list"])
         .expect(0, "list");
@@ -72,7 +74,7 @@ fn random_commands_have_the_replies_of_one_server_while_slots_move_needs_valkey(
     std::thread::scope(|scope| {
         let _end = SetOnDrop(&is_over);
         scope.spawn(|| move_slots(&nodes, &move_count, &is_over));
-        for round in 0..rounds(24) {
+        'rounds: for round in 0..rounds(24) {
             let protocol = random.pick(&[Protocol::Resp2, Protocol::Resp3]);
             let (tested, queued) = (nodes[round % nodes.len()].standalone(), QueuedCommands::default());
             let (mut pair, mut has_watched) = (Pair { tested, oracle: oracle.client(), queued, protocol }, false);
@@ -85,10 +87,15 @@ fn random_commands_have_the_replies_of_one_server_while_slots_move_needs_valkey(
                 let command = any_command(&mut random);
                 has_watched |= command[0].eq_ignore_ascii_case(b"WATCH");
                 if !LEFT_OUT.iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes())) {
-                    compared += usize::from(compare(&mut pair, &command, has_watched));
+                    // Some commands crash the oracle. That is not an error of the tested server.
+                    let Some(is_compared) = compare(&mut pair, &command, has_watched) else {
+                        oracle = start_oracle();
+                        continue 'rounds;
+                    };
+                    compared += usize::from(is_compared);
                 }
             }
-            compare(&mut pair, &[b"DISCARD".to_vec()], false);
+            compare(&mut pair, &[b"DISCARD".to_vec()], false).expect("DISCARD crashes no oracle");
             wait_until("slots have moved", || move_count.load(Ordering::Relaxed) > moves_before);
             // Cairn and the oracle can choose other encodings after a move.
             assert_eq!(pair.compare_data(Program::Valkey), None);
