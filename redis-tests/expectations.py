@@ -168,7 +168,7 @@ EXPECTATIONS = (
                 "        set skip_configs {\n"
                 "            cluster-databases unixsocketgroup mptcp repl-mptcp rdma-rx-size rdma-completion-vector\n"
                 "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n"
-                "            metrics-port metrics-bind maxmemory-default-percent\n"
+                "            metrics-port metrics-bind maxmemory-default-percent tiering\n"
                 "            standalone-port standalone-tls-port sentinel-port sentinel-tls-port cluster-witness\n"
                 "            preload-file backupdirname forkless-infrastructure-enabled\n"
                 "            search-multi-text-slop search-workers-priority-bias-threshold search-threads\n"

@@ -756,7 +756,7 @@ mod tests {
             let mut buffer = Vec::new();
             version.read_log(one, &mut buffer).and_then(|records| records.check_all()).unwrap_err()
         };
-        let (first, second, third) = (record(one, 3, b"a"), record(one, 5, b"b"), record(one, 7, b"c"));
+        let (first, second, third) = (record(one, 3, b"a"), record(one, 5, b"b"), record(one, 6, b"c"));
         let fault = refused([first.clone(), second.clone(), record(one, 4, b"c")]);
         assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 5, found: 4 });
         assert_eq!((fault.file.as_str(), fault.offset), ("slots-0000", 4096 + 80));
@@ -771,7 +771,7 @@ mod tests {
         assert_eq!(fault.cause, SlotFaultCause::LogChecksum);
         let long = record(one, 7, &[b'c'; 41]);
         let fault = refused([long, Vec::new(), third]);
-        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 7, found: 7 });
+        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 7, found: 6 });
         let fault = refused([record(one, 3, &[b'c'; 41]), second, Vec::new()]);
         assert_eq!(fault.cause, SlotFaultCause::WrongCount { expected: 3, found: 2 });
     }
