@@ -15,7 +15,7 @@ use crate::store::tiers::{ColdValue, LoadedValue, Position};
 
 /// An SSD needs many reads at a time for its full speed.
 const THREADS_MAX: usize = 32;
-/// No read begins while the running ones have this part of `maxmemory`.
+/// A new read waits if the running reads have more bytes than `maxmemory` divided by this number.
 const READING_DIVISOR: u64 = 32;
 
 /// The threads that read cold values.

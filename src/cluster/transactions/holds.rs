@@ -89,7 +89,7 @@ pub type TicketNumber = u64;
 pub enum TicketState {
     Waiting,
     Granted,
-    /// Granted, and its request is running. Only this request can end it.
+    /// The hold is granted, and a request uses it now. Only this request can end the hold.
     InUse,
     /// It belongs to a prepared record.
     Prepared,

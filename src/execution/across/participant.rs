@@ -274,7 +274,7 @@ fn commit(cx: &mut Cx<'_>, id: TransactionId, shard: &[u8], time_ms: u64) -> Res
     }
     let part = Part::decode(record.body()).ok_or(ReplyError::Syntax)?;
     cx.keyspace.pending_effects.set_commit_time(time_ms);
-    // The commit time is the latest time of all records. If it is far from this record, one of the clocks is wrong.
+    // The commit time is the latest time of all records. If it is far from this record's time, a clock is wrong.
     let is_plausible = time_ms.abs_diff(record.head.time_ms) <= CLOCK_WAIT_MS_MAX;
     cx.keyspace.set_time(if is_plausible { time_ms } else { record.head.time_ms });
     records::reserve(cx, 1, record.stored_form().len() + KEPT_REPLY_BYTES_MAX + RECORD_HEAD_BYTES, Purpose::Removal)?;

@@ -25,7 +25,7 @@ pub(super) fn reserve(cx: &mut Cx<'_>, count: usize, bytes: usize, purpose: Purp
     reserved.map_err(|refusal| effects::log_stopped_error(cx, refusal))
 }
 
-/// The log gets the changes in one transaction with the pending effects. The caller has reserved their space.
+/// Logs `changes` and the pending effects as one transaction. The caller must have reserved space in the log.
 pub(super) fn store(cx: &mut Cx<'_>, changes: Vec<RecordChange>) -> CommandResult {
     let engine = cx.engine();
     cx.keyspace.slots.lock_extra_slot(SlotId::CATALOG, || true);

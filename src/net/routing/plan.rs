@@ -43,7 +43,7 @@ pub(super) type Targets = SmallVec<[Target; 1]>;
 pub(super) enum NoPlan {
     /// The request waits for another topology.
     NoOwner,
-    /// It must run as a transaction across shards.
+    /// The request must run as a transaction across shards.
     SeveralShards,
     Refused(ReplyError),
 }

@@ -128,7 +128,7 @@ impl SimulatedServer {
         rng: &mut Rng,
     ) -> Result<SimulatedServer, String> {
         check_tablespace_lengths(disk);
-        // Each start can turn tiering on or off. The limit is never reached.
+        // Each start can turn tiering on or off. The data never reaches `maxmemory`.
         let tiering = rng.below(2) == 0;
         let engine =
             engine_with(Config { tiering, tiering_eager: tiering, maxmemory: u64::from(tiering) << 36, ..config() });
