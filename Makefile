@@ -38,7 +38,7 @@ LONG_suites := tls-suite replication-suite cluster-suite group-suite shard-suite
 LONG_peers := replication-peers tls-clients json-clients search-clients sketch-clients guide-clients group-clients web-tests
 LONG_cluster := cluster-acks groups shard-transfers cluster-moves cluster-clients
 LONG_kubernetes := kubernetes-tests
-LONG_container := container-tests
+LONG_container := container-tests tiering-tests
 LONG_soak := soak
 LONG_packages := package-tests
 ALL_PARTS := unit sim1 sim2 suites peers cluster kubernetes container soak packages
@@ -53,7 +53,8 @@ STARTED := $(shell date +%s)
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients groups shard-transfers cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details bench-groups clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle search-clients sketch-oracle \
-    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite shard-suite group-clients
+    series-oracle sketch-clients guide-clients kubernetes-tests container-tests group-suite shard-suite group-clients \
+    tiering-tests
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -135,6 +136,11 @@ tls-suite: test-build ## Run the test suite of Redis with TLS on all connections
 	@tests/setup.sh tls
 	$(STAGE) 'The test suite of Redis with TLS'
 	redis-tests/run --server $(TEST_SERVER) --tls
+
+tiering-tests: test-build ## Run the suite of Redis, the comparisons and the simulations with each value cold
+	$(STAGE) 'Tests with cold values'
+	CAIRN_TEST_TIERING=1 cargo test --locked --no-fail-fast --lib --test server -- conformance:: differential:: simulation::
+	redis-tests/run --server $(TEST_SERVER) --tiering
 
 clients: test-build ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -99,9 +100,9 @@ class Contender:
         return {"operations a second": result["throughput"], **dict(zip(names, costs, strict=True))}
 
 
-def cairn_command(program: Path, folder: Path, port: int, limit_mb: int) -> list[object]:
-    memory = f"{limit_mb * 3 // 4}mb"
-    return [program, "--port", port, "--dir", folder, "--io-threads", 1, "--tiering", "yes", "--maxmemory", memory]
+def cairn_command(program: Path, folder: Path, port: int, limit_mb: int, tiering: str) -> list[object]:
+    settings = ["--io-threads", 1, "--tiering", tiering, "--save", "", "--maxmemory", f"{limit_mb * 3 // 4}mb"]
+    return [program, "--port", port, "--dir", folder, *settings]
 
 
 def kvrocks_command(folder: Path, port: int, limit_mb: int) -> list[object]:
@@ -152,7 +153,22 @@ def compare(name: str, both: list[Contender], measure: Callable[[Contender], dic
         print(f"| {name} | {figure} |", *(f"{value:,.2f} |" for value in medians), ratio, "|", flush=True)
 
 
-def run(both: list[Contender], key_count: int, data_bytes: int, seconds: float) -> None:
+def run_hashes(both: list[Contender], key_count: int, _data_bytes: int, seconds: float) -> None:
+    options = ("--keys", key_count, "--pipeline", 16)
+    writes = ("--mix", "hset3", "--seconds", TIMEOUT_S, "--operations", key_count, "--order", "sequential")
+    compare("first load", both, lambda one: one.measure(*options, *writes), 1)
+    reads = ("--mix", "hgetall", "--seconds", seconds)
+    compare("uniform HGETALL, pipeline 16", both, lambda one: one.measure(*options, *reads), ROUNDS)
+
+
+def run_hot_keys(both: list[Contender], _key_count: int, _data_bytes: int, seconds: float) -> None:
+    options = ("--keys", 10 * HOT_KEYS, "--pipeline", 16)
+    for one in both:
+        one.measure(*options, "--mix", "set", "--operations", 10 * HOT_KEYS, "--order", "sequential")
+    compare("GET of hot keys, pipeline 16", both, lambda one: one.measure(*options, "--seconds", seconds), 2 * ROUNDS + 1)
+
+
+def run_strings(both: list[Contender], key_count: int, data_bytes: int, seconds: float) -> None:
     def load(*options: object) -> Callable[[Contender], dict[str, float]]:
         return lambda one: one.measure("--keys", key_count, *options)
 
@@ -173,7 +189,14 @@ def run(both: list[Contender], key_count: int, data_bytes: int, seconds: float) 
 
     paced = ("--rate", HOT_RATE, "--seconds", seconds)
     writes = ("--mix", "set", "--pipeline", 16, "--seconds", TIMEOUT_S, "--operations", key_count)
+    def bytes_beside_values() -> int:
+        names = ("used_memory", "tiering_changed_bytes", "tiering_clean_bytes")
+        used, changed, clean = (int(both[0].server.client.info(name, "everything")) for name in names)
+        return used - changed - clean
+
+    empty_bytes = bytes_beside_values()
     compare("first load", both, load(*writes, "--order", "sequential"), 1)
+    print(f"| memory for each key | bytes | {(bytes_beside_values() - empty_bytes) / key_count:.0f} | | |")
     compare("uniform GET, pipeline 16", both, load("--pipeline", 16, "--seconds", seconds), ROUNDS)
     compare("uniform GET", both, load("--seconds", seconds), ROUNDS)
     compare("GET of hot keys", both, hot_beside_cold, ROUNDS)
@@ -183,32 +206,39 @@ def run(both: list[Contender], key_count: int, data_bytes: int, seconds: float) 
     compare("start", both, restart, 1)
 
 
+# For each kind of data: its measurements, the number of values in a key, and the second server.
+KINDS = {"strings": (run_strings, 1, "Kvrocks"), "hashes": (run_hashes, 3, "Kvrocks"), "hot": (run_hot_keys, 1, "untiered")}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("server", type=Path)
     parser.add_argument("--limit-mb", type=int, default=512, help="the memory of each server (default: 512)")
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[1024, 4096])
     parser.add_argument("--seconds", type=float, default=5, help="the length of each turn of reads (default: 5)")
-    parser.add_argument("--alone", action="store_true", help="leave out Kvrocks")
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=list(KINDS))
+    parser.add_argument("--alone", action="store_true", help="leave out the second server")
     arguments = parser.parse_args()
     program, limit_mb = arguments.server.resolve(), arguments.limit_mb
     data_bytes = DATA_FACTOR * limit_mb * MB
-    for value_bytes in arguments.value_bytes:
+    for value_bytes, kind in product(arguments.value_bytes, arguments.kinds):
+        run, value_count, peer = KINDS[kind]
         with tempfile.TemporaryDirectory(prefix="cairn-tiering-") as scratch, ExitStack() as cleanup:
             measure_disk(Path(scratch, "raw"), 2 * limit_mb, arguments.seconds)
-            values = ["--value-kind", "random", "--value-bytes", value_bytes]
+            values = ["--value-kind", "random", "--value-bytes", value_bytes // value_count]
             generator = [program.parent / "examples" / "cairn-load", *values]
             both = []
-            for name in ["cairn"] if arguments.alone else ["cairn", "kvrocks"]:
+            for name in ["Cairn"] if arguments.alone else ["Cairn", peer]:
                 folder, port, group = Path(scratch, name), free_port(), Group(limit_mb * MB)
                 folder.mkdir()
                 cleanup.callback(group.remove)
                 place = (folder, port, limit_mb)
-                command = cairn_command(program, *place) if name == "cairn" else kvrocks_command(*place)
+                tiering = "yes" if name == "Cairn" else "no"
+                command = kvrocks_command(*place) if name == "Kvrocks" else cairn_command(program, *place, tiering)
                 both.append(one := Contender(command, port, folder, group, generator))
                 one.start()
                 cleanup.callback(lambda one=one: one.server.kill())  # type: ignore[misc]
-            print(f"\n| values of {value_bytes} bytes | | Cairn | Kvrocks | ratio |\n|---|---|--:|--:|--:|")
+            print(f"\n| {kind}, {value_bytes} bytes | | Cairn | {peer} | ratio |\n|---|---|--:|--:|--:|")
             run(both, data_bytes // value_bytes, data_bytes, arguments.seconds)
 
 

@@ -60,6 +60,7 @@ const UNSAFE_FILES: &[&str] = &[
     "tls/library.rs",
     "store/",
     "types/json/document.rs",
+    "log/direct_reads.rs",
     "log/disk.rs",
     "log/segment.rs",
     "log/simulated_disk.rs",

@@ -31,6 +31,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("sadd", "SADD set member:{number}"),
     ("hset", "HSET {key} {value} {value}"),
     ("hget", "HGET {key} {value}"),
+    ("hgetall", "HGETALL {key}"),
     ("hset3", "HSET {key} field1 {value} field2 {value} field3 {value}"),
     ("zadd", "ZADD zset {number} member:{number}"),
     ("zfill", "ZADD zset {number} member:{same}"),

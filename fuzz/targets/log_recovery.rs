@@ -27,11 +27,14 @@ use cairn::log::replication::{
     WriteOrigin,
 };
 use cairn::log::segment::{self, SegmentHeader};
+use cairn::log::slot_log_reader::SlotFault;
 use cairn::log::slot_tailer::SlotTailer;
 use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
+use cairn::log::summary::StartItem;
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
 use cairn::replication::ids::ReplicationIds;
 use cairn::replication::resume::{self, LoadedLog};
+use cairn::store::tiers::ColdKey;
 use libfuzzer_sys::fuzz_target;
 use memmap2::{MmapOptions, MmapRaw};
 
@@ -239,7 +242,7 @@ fn put_record(input: &mut Input<'_>, kind: RecordKind, epoch: u64, out: &mut Vec
             input.bytes(usize::from(len))
         }],
         RecordKind::Synced => &[segment.as_bytes()],
-        RecordKind::Sealed => &[b""],
+        _ => &[b""],
     };
     let header = RecordHeader { kind, slot, database: 0, sequence, time_ms: 1, parts_after };
     let effect_bytes = record::effect_bytes(arguments);
@@ -338,8 +341,12 @@ fn put_manifest(input: &mut Input<'_>, storage: &MemoryStorage) {
             records: input.number(),
             compacted_bytes: input.number().wrapping_mul(8),
             restorable_from_ms: 0,
+            summary: None,
         };
-        slots.insert(input.slot(), log);
+        let covered = manifest::LogMark { bytes: input.number(), records: input.number(), checksum: 0 };
+        let summary = slots.values().next().filter(|_| input.byte() % 4 == 0);
+        let summary = summary.map(|log: &SlotLog| manifest::Summary { log: log.clone(), covered }.into());
+        slots.insert(input.slot(), SlotLog { summary, ..log });
     }
     let entries = slots.iter().map(|(slot, log)| (*slot, log));
     let mut bytes = manifest::encode(input.number(), &journal, entries, &mut || ());
@@ -381,6 +388,11 @@ fn journal_records(journal: &RecoveredJournal) -> Vec<(u16, u64, Vec<Vec<u8>>)> 
 /// Returns the records of a slot log up to the first fault, and the fault.
 fn slot_log_records(version: &TablespaceVersion, slot: SlotId) -> (Vec<(u64, Vec<Vec<u8>>)>, Option<String>) {
     let mut buffer = Vec::new();
+    let _ = version.visit_summarized::<SlotFault>(slot, &mut buffer, |item| {
+        let (StartItem::Keys(record) | StartItem::Record(record, _)) = item;
+        record.effect.arguments().for_each(|bytes| _ = ColdKey::decode(bytes));
+        Ok(())
+    });
     let records = match version.read_log(slot, &mut buffer) {
         Ok(records) => records,
         Err(fault) => return (Vec::new(), Some(fault.to_string())),

@@ -132,8 +132,7 @@ impl LiveConfig {
         }
         new.check_bus_protection()
             .map_err(|reason| ConfigSetError::failed("cluster-bus-port-protected-mode", reason))?;
-        let name = if new.appendonly { "maxmemory" } else { "appendonly" };
-        new.check_tiering(new.maxmemory).map_err(|reason| ConfigSetError::failed(name, reason))?;
+        new.check_tiering().map_err(|reason| ConfigSetError::failed("appendonly", reason))?;
         new.clamp();
         let mut changed: Vec<&'static Directive> = Vec::new();
         for (directive, _) in directives {

@@ -139,12 +139,10 @@ impl Config {
         Ok(())
     }
 
-    /// `maxmemory` is the limit that the server will use.
-    pub(super) fn check_tiering(&self, maxmemory: u64) -> Result<(), &'static str> {
-        match (self.tiering, self.appendonly, maxmemory) {
-            (true, false, _) => Err("tiering yes needs appendonly yes, because the log has the cold values"),
-            (true, _, 0) => Err("tiering yes needs a maxmemory"),
-            _ => Ok(()),
+    pub(super) fn check_tiering(&self) -> Result<(), &'static str> {
+        match self.tiering && !self.appendonly {
+            true => Err("tiering yes needs appendonly yes, because the log has the cold values"),
+            false => Ok(()),
         }
     }
 
@@ -184,11 +182,18 @@ impl Config {
         self.cluster_enabled && self.databases == 1
     }
 
-    /// Limits `hz` to its valid range.
+    /// Limits `hz` to its valid range. With tiering, `maxmemory 0` means three quarters of the memory.
     pub(super) fn clamp(&mut self) {
         self.hz = self.hz.clamp(1, 500);
+        if self.tiering && self.maxmemory == 0 {
+            self.maxmemory =
+                Some(self.initial_maxmemory()).filter(|bytes| *bytes > 0).unwrap_or(memory_limit_bytes() / 4 * 3);
+        }
     }
 }
+
+/// With tiering, the default of `repl-backlog-disk-size` is this many times `maxmemory`.
+const TIERED_BACKLOG_FACTOR: u64 = 4;
 
 pub(super) struct ConfigLoader {
     /// The values of the lines that were read so far.
@@ -367,12 +372,17 @@ impl ConfigLoader {
             }
         }
         self.config.check_bus_protection().map_err(LoadError::general)?;
-        self.config.check_tiering(self.config.initial_maxmemory()).map_err(LoadError::general)?;
+        self.config.check_tiering().map_err(LoadError::general)?;
         if self.config.tiering && !self.parse_state.has_save_line {
             // Each snapshot would read and write all data.
             self.config.save.clear();
         }
         self.config.clamp();
+        if self.config.tiering && !self.given_names.contains("repl-backlog-disk-size") {
+            // The backlog must have all writes during a full sync, which takes longer with more data.
+            let bytes = &mut self.config.repl_backlog_disk_size;
+            *bytes = self.config.maxmemory.saturating_mul(TIERED_BACKLOG_FACTOR).clamp(*bytes, i64::MAX as u64);
+        }
         Ok((self.config, warnings))
     }
 }

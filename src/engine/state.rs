@@ -193,7 +193,7 @@ impl Engine {
             background_lock: OrderedMutex::new(LockRank::Background, ()),
             idle: Idle::default(),
             pool: Pool::new(workers),
-            cold_readers: ColdReaders::default(),
+            cold_readers: ColdReaders::new(workers),
             expiry_overdue: tokio::sync::Notify::new(),
             pause: Pause::default(),
             slot_reservations: SlotReservations::default(),

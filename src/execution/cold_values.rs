@@ -4,8 +4,9 @@
 //! lock the slots --> a value is cold --> unlock, and begin to read --> the client waits --> lock again --> install --> run
 //! ```
 //! The worker serves other clients meanwhile. If a handler still meets a cold value, `CommandKeyspace` reads it under the
-//! lock. This happens for keys that the arguments do not name, and if a value has become cold during the wait.
+//! lock. This happens for keys that a script has not declared, and if values keep becoming cold during the waits.
 
+use super::across::participant;
 use super::context::Cx;
 use super::delays::DelayReason;
 use super::dispatch::NotRun;
@@ -13,34 +14,44 @@ use super::keys::{self, KeyPositions};
 use super::queue;
 use super::refusal::Refusal;
 use super::registry::Command;
-use super::spec::{IGNORES_VALUES, RUNS_QUEUE};
+use super::spec::{IGNORES_VALUES, RUNS_QUEUE, USES_HOLD};
 use crate::engine::cold_reads::ColdReads;
-use crate::engine::command_keyspace::KeyLocation;
+use crate::engine::command_keyspace::{KeyLocation, Rerun};
 use crate::engine::memory::cooling::REQUEST_DIVISOR;
 use crate::engine::{CommandKeyspace, Session, Worker};
-use crate::store::DbIndex;
 use crate::store::tiers::Tiers;
+use crate::store::{DbIndex, Keyspace};
 
 /// The later requests of a pipeline add values until a wait has this many bytes.
 const READ_AHEAD_BYTES_MAX: u64 = 1 << 20;
 /// Time after which a request tries again, if too many bytes were being read.
 const RETRY_MS: u64 = 1;
+/// SORT needs the most waits: for its key, for BY and for GET.
+const WAITS_MAX: u32 = 3;
 
-/// Returns the keys of a call whose values its handler reads.
-fn value_keys<'a>(
+/// Returns the keys of a call whose values its handler or an index reads.
+pub(super) fn value_keys<'a>(
+    keyspace: &'a Keyspace,
     command: &Command,
     db: DbIndex,
     args: &[&'a [u8]],
 ) -> impl Iterator<Item = (DbIndex, &'a [u8])> + use<'a> {
-    let all = if command.has(IGNORES_VALUES) { Default::default() } else { keys::of_call(command, db, args) };
-    let is_read = |flags| flags & keys::ACCESS != 0 || flags & (keys::OW | keys::RM) == 0;
-    all.into_iter().filter(move |(.., flags)| is_read(*flags)).map(|(db, key, _)| (db, key))
+    let ignores_values = command.has(IGNORES_VALUES);
+    let all =
+        if ignores_values && !keyspace.is_indexed() { Default::default() } else { keys::of_call(command, db, args) };
+    let is_read = move |db, key, flags| match ignores_values {
+        // An index reads the whole document again after a change of its expiry.
+        true => flags & keys::RW != 0 && keyspace.may_index(db, key),
+        false => flags & keys::ACCESS != 0 || flags & (keys::OW | keys::RM) == 0,
+    };
+    all.into_iter().filter(move |(db, key, flags)| is_read(*db, key, *flags)).map(|(db, key, _)| (db, key))
 }
 
 /// Installs the values that were read for a request. Delays the request if others are missing. Its slots are locked.
 #[inline(never)]
 pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
-    let Some(tiers) = cx.keyspace.shared_keyspace().tiers() else { return Ok(()) };
+    let keyspace = cx.keyspace.shared_keyspace();
+    let Some(tiers) = keyspace.tiers() else { return Ok(()) };
     if let KeyPositions::One(at) = cx.command.key_positions {
         let (key, db) = (args[usize::from(at)], cx.keyspace.db);
         let location = cx.keyspace.locate(key);
@@ -53,64 +64,110 @@ pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), No
             return Ok(());
         }
     }
-    let mut reads = cx.session.cold_reads.take();
-    let mut load = |(db, key): (DbIndex, &[u8])| load_key(&mut cx.keyspace, tiers, &mut reads, db, key);
+    let mut loader = Loader { tiers, reads: cx.session.cold_reads.take() };
+    let mut load = |(db, key): (DbIndex, &[u8])| loader.load(&mut cx.keyspace, cx.session, db, key);
     if cx.command.has(RUNS_QUEUE) {
-        for (db, command, args) in queue::requests_with_databases(cx.session, &cx.worker.engine.keyspace) {
-            value_keys(command, db, &args).for_each(&mut load);
+        for (db, command, args) in queue::requests_with_databases(cx.session, keyspace) {
+            value_keys(keyspace, command, db, &args).for_each(&mut load);
         }
+    } else if cx.command.has(USES_HOLD) {
+        participant::visit_value_keys(cx.worker, cx.lookup, args, &mut load);
     } else {
-        value_keys(cx.command, cx.session.db, args).for_each(load);
+        value_keys(keyspace, cx.command, cx.session.db, args).for_each(load);
     }
-    let may_wait = cx.worker.awaits_reads && !cx.session.cannot_be_delayed();
-    let (bytes_max, must_obey) = (cx.worker.config().maxmemory / REQUEST_DIVISOR, cx.session.must_obey());
-    cx.session.cold_reads = reads;
-    let Some(reads) = cx.session.cold_reads.as_mut().filter(|reads| reads.wanted_bytes() > 0) else { return Ok(()) };
-    let is_too_large = reads.wanted_bytes() > bytes_max.max(2 * tiers.limits.value_bytes_max as u64) && !must_obey;
-    if may_wait && !is_too_large && !reads.has_waited(&cx.session.handle) {
-        return Err(NotRun::Delayed(DelayReason::ColdValues));
+    match loader.finish(cx) {
+        Outcome::Waits => Err(NotRun::Delayed(DelayReason::ColdValues)),
+        // A part cannot be refused after it is prepared.
+        Outcome::TooLarge if !cx.session.must_obey() && !cx.command.has(USES_HOLD) => {
+            Err(NotRun::Refused(Refusal::OutOfMemory))
+        }
+        Outcome::TooLarge | Outcome::Runs => Ok(()),
     }
-    reads.cancel_wanted();
-    if is_too_large { Err(NotRun::Refused(Refusal::OutOfMemory)) } else { Ok(()) }
 }
 
-fn load_key(
-    keyspace: &mut CommandKeyspace<'_>,
-    tiers: &Tiers,
-    reads: &mut Option<Box<ColdReads>>,
-    db: DbIndex,
-    key: &[u8],
-) {
-    let location =
-        if db == keyspace.db { keyspace.locate(key) } else { KeyLocation::new(keyspace.shared_keyspace(), db, key) };
-    if !keyspace.slots.is_locked(location.slot) {
-        return;
+impl Cx<'_> {
+    /// For a handler that has computed names of keys, and has changed nothing yet. Returns true if it must return at once.
+    /// It then runs again, with the values of these keys in memory.
+    pub fn awaits_values(&mut self, keys: impl Iterator<Item = Vec<u8>>) -> bool {
+        let Some(tiers) = self.keyspace.shared_keyspace().tiers().filter(|_| !self.denies_blocking()) else {
+            return false;
+        };
+        let (mut loader, db) = (Loader { tiers, reads: self.session.cold_reads.take() }, self.keyspace.db);
+        keys.for_each(|key| loader.load(&mut self.keyspace, self.session, db, &key));
+        let must_wait = loader.finish(self) == Outcome::Waits;
+        if must_wait {
+            self.keyspace.slots.rerun = Some(Rerun::ColdValues);
+        }
+        must_wait
     }
-    let (now_ms, slot) = (keyspace.now_ms(), keyspace.slots.slot(location.slot));
-    let Some(at) = slot.db_or_empty(db).find(location.hash, key) else { return };
-    let entry = slot.db_or_empty(db).entry(at);
-    let Some(position) = entry.position().filter(|_| !entry.is_expired(now_ms)) else {
-        return tiers.note_use(location.hash);
-    };
-    let reads = reads.get_or_insert_default();
-    if let Some(loaded) = reads.take(location.slot, position) {
-        slot.install(db, at, loaded);
+}
+
+/// Installs the values that have arrived, and plans to read the others.
+struct Loader<'t> {
+    tiers: &'t Tiers,
+    reads: Option<Box<ColdReads>>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Runs,
+    Waits,
+    /// The missing values do not fit into the memory together.
+    TooLarge,
+}
+
+impl Loader<'_> {
+    fn load(&mut self, keyspace: &mut CommandKeyspace<'_>, session: &Session, db: DbIndex, key: &[u8]) {
+        let location = if db == keyspace.db {
+            keyspace.locate(key)
+        } else {
+            KeyLocation::new(keyspace.shared_keyspace(), db, key)
+        };
+        if !keyspace.slots.is_locked(location.slot) {
+            return;
+        }
+        let (now_ms, slot) = (keyspace.now_ms(), keyspace.slots.slot(location.slot));
+        let Some(at) = slot.db_or_empty(db).find(location.hash, key) else { return };
+        let entry = slot.db_or_empty(db).entry(at);
+        let Some(position) = entry.position().filter(|_| !entry.is_expired(now_ms)) else {
+            return self.tiers.note_use(location.hash);
+        };
+        let reads = self.reads.get_or_insert_with(|| Box::new(ColdReads::new(session.handle.clone())));
+        if let Some(loaded) = reads.take(location.slot, position) {
+            slot.install(db, at, loaded);
+        }
+        if let Some(value) = self.tiers.cold_value(location.slot, db, slot.db_or_empty(db).entry(at)) {
+            reads.want(value);
+        }
     }
-    if let Some(value) = tiers.cold_value(location.slot, db, slot.db_or_empty(db).entry(at)) {
-        reads.want(value);
+
+    fn finish(self, cx: &mut Cx<'_>) -> Outcome {
+        let may_wait = cx.worker.awaits_reads && !cx.session.cannot_be_delayed();
+        let bytes_max =
+            (cx.worker.config().maxmemory / REQUEST_DIVISOR).max(2 * self.tiers.limits.value_bytes_max as u64);
+        cx.session.cold_reads = self.reads;
+        let Some(reads) = cx.session.cold_reads.as_mut().filter(|reads| reads.wanted_bytes() > 0) else {
+            return Outcome::Runs;
+        };
+        let is_too_large = reads.wanted_bytes() > bytes_max;
+        if may_wait && !is_too_large && reads.wait_count() < WAITS_MAX {
+            return Outcome::Waits;
+        }
+        reads.cancel_wanted();
+        if is_too_large { Outcome::TooLarge } else { Outcome::Runs }
     }
 }
 
 /// Begins the reads of a delayed request, and those of the `later` requests in its batch. Returns the delay.
 pub(super) fn begin_reads<'a>(
-    worker: &Worker,
+    worker: &'a Worker,
     session: &mut Session,
     later: impl Iterator<Item = (&'static Command, &'a [&'a [u8]])>,
 ) -> DelayReason {
     let (keyspace, reads) =
         (&worker.engine.keyspace, session.cold_reads.as_mut().expect("the request has planned reads"));
     let later = later.filter(|(command, args)| command.spec.accepts(args.len()));
-    for (db, key) in later.flat_map(|(command, args)| value_keys(command, session.db, args)) {
+    for (db, key) in later.flat_map(|(command, args)| value_keys(keyspace, command, session.db, args)) {
         if reads.wanted_bytes() >= READ_AHEAD_BYTES_MAX {
             break;
         }
@@ -123,7 +180,7 @@ pub(super) fn begin_reads<'a>(
             reads.want(value);
         }
     }
-    match reads.begin(&worker.engine, worker.config().maxmemory, &session.handle) {
+    match reads.begin(&worker.engine, worker.config().maxmemory) {
         true => DelayReason::ColdValues,
         false => DelayReason::OutputFull { delay_ms: RETRY_MS },
     }

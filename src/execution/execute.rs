@@ -95,6 +95,7 @@ impl<'e> BatchRunner<'e> {
                 Rerun::NextStep => index_waits::NEXT_STEP,
                 Rerun::Elsewhere => super::delays::DelayReason::Elsewhere,
                 Rerun::Held => super::delays::DelayReason::Held,
+                Rerun::ColdValues => super::delays::DelayReason::ColdValues,
                 Rerun::MissedSlot => {
                     session.reserve_slots(&self.worker.engine).reserve_all_slots();
                     SLOTS_BUSY

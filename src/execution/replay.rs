@@ -262,6 +262,12 @@ impl Default for CommandClassifier {
 }
 
 impl CommandClassifier {
+    /// Returns false if an effect runs without the old value of its key, as EXPIRE does.
+    pub fn reads_value(&self, effect: EncodedEffect<'_>) -> bool {
+        let args: ArgumentVec<'_> = effect.arguments().collect();
+        !self.lookup.resolve(&args).is_ok_and(|command| command.has(IGNORES_VALUES))
+    }
+
     /// Returns true if an effect has this key as an argument, or if it may affect any key of its slot.
     pub fn may_affect_key(&self, effect: EncodedEffect<'_>, key: &[u8]) -> bool {
         let args: ArgumentVec<'_> = effect.arguments().collect();

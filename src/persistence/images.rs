@@ -6,14 +6,14 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::base::key_slot::SlotId;
-use crate::base::number::DecimalText;
+use crate::base::number::{DecimalText, parse_u64};
 use crate::log::record::{self, EncodedEffect, RecordReadResult};
 use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::RdbValue;
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
-use crate::store::tiers::{ColdValue, ImageLogs, TierLimits};
+use crate::store::tiers::{ColdKey, ColdValue, ImageLogs, Position, TierLimits};
 use crate::store::{Encoding, Entry, EntryRef};
 use crate::types::rebuild::emit_rebuild_commands;
 
@@ -29,6 +29,23 @@ pub(super) fn emit_image(entry: EntryRef<'_>, mut emit: impl FnMut(&[&[u8]])) {
 enum StoredValue<'a> {
     String(&'a [u8]),
     Payload(&'a [u8]),
+}
+
+impl StoredValue<'_> {
+    fn decode(
+        self,
+        limits: impl FnOnce() -> EncodingLimits,
+        new_entry: impl FnOnce(RdbValue<'_>) -> Entry,
+    ) -> Result<Entry, String> {
+        match self {
+            StoredValue::String(value) => Ok(new_entry(RdbValue::String(value))),
+            StoredValue::Payload(bytes) => {
+                let mut buffer = PayloadBuffer::with_limits(limits());
+                buffer.accepts_any_version = true;
+                payload::decode(bytes, u64::MAX, &mut buffer).map(new_entry).map_err(|error| format!("{error:?}"))
+            }
+        }
+    }
 }
 
 /// Returns the key and the value of an effect that leaves its key with exactly this value.
@@ -54,6 +71,29 @@ pub(super) fn key_of_image(effect: EncodedEffect<'_>, limits: TierLimits) -> Opt
     }
 }
 
+/// Appends the [`ColdKey`] of an image whose record is at `offset`. Returns `None` for another effect, and if the value
+/// cannot be cold.
+pub(super) fn describe_image(
+    effect: EncodedEffect<'_>,
+    offset: u64,
+    tier_limits: TierLimits,
+    encoding_limits: impl FnOnce() -> EncodingLimits,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let (key, stored) = parse(effect).filter(|_| effect.bytes().len() <= tier_limits.value_bytes_max)?;
+    let options: SmallVec<[&[u8]; 4]> = effect.arguments().skip(2).collect();
+    let expiry_ms = match (&stored, &options[..]) {
+        (StoredValue::String(_), [_]) | (StoredValue::Payload(_), [b"0", _, b"REPLACE", b"ABSTTL"]) => None,
+        (StoredValue::String(_), [_, _, time]) | (StoredValue::Payload(_), [time, _, b"REPLACE", b"ABSTTL"]) => {
+            Some(parse_u64(time)?)
+        }
+        _ => return None,
+    };
+    let entry = stored.decode(encoding_limits, |value| from_rdb_value(key, value, expiry_ms, 0)).ok()?;
+    let position = Position::new(offset, record::record_bytes(effect.bytes().len()) as u64)?;
+    tier_limits.accepts(entry.view()).then(|| ColdKey::of(entry.view(), position).encode(out))
+}
+
 /// The images in one version of the slot logs.
 pub(super) struct LogImages {
     pub version: Arc<TablespaceVersion>,
@@ -72,8 +112,8 @@ impl LogImages {
 }
 
 impl ImageLogs for LogImages {
-    fn read(&self, slot: SlotId, range: Range<u64>) -> Result<Vec<u8>, String> {
-        self.version.read_uncached(slot, range).map_err(|fault| fault.to_string())
+    fn read(&self, ranges: &[(SlotId, Range<u64>)]) -> Vec<Result<Vec<u8>, String>> {
+        self.version.read_uncached(ranges).into_iter().map(|read| read.map_err(|fault| fault.to_string())).collect()
     }
 
     fn decode(&self, bytes: &[u8], cold: &ColdValue) -> Result<Entry, String> {
@@ -85,13 +125,6 @@ impl ImageLogs for LogImages {
         let entry = cold.entry();
         let image = parse(record.effect).filter(|(key, _)| record.header.slot == Some(cold.slot) && entry.has_key(key));
         let new_entry = |value: RdbValue<'_>| from_rdb_value(entry.key(), value, entry.expiry_ms(), entry.lru());
-        match image.ok_or("the record belongs to another key")?.1 {
-            StoredValue::String(value) => Ok(new_entry(RdbValue::String(value))),
-            StoredValue::Payload(bytes) => {
-                let mut buffer = PayloadBuffer::with_limits(self.limits_for(cold.encoding()));
-                buffer.accepts_any_version = true;
-                payload::decode(bytes, u64::MAX, &mut buffer).map(new_entry).map_err(|error| format!("{error:?}"))
-            }
-        }
+        image.ok_or("the record belongs to another key")?.1.decode(|| self.limits_for(cold.encoding()), new_entry)
     }
 }

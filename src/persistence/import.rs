@@ -353,8 +353,9 @@ pub fn import_to_new_log(source: ImportSource, path: &Path, engine: &Arc<Engine>
     let log = LogStore::open(&new.locked, engine, &options)?;
     engine.persistence.begin_loading(source.bytes());
     engine.change_feeds(|feeds| feeds.set_log(Some(log.journal.clone())));
-    let moved = read_data_set(source, engine, None).and_then(|imported| {
+    let moved = read_data_set(source, engine, Some(&log)).and_then(|imported| {
         log.checkpoint(false, u64::MAX, &mut NoPacer)?;
+        log.summarize(u64::MAX, &mut NoPacer);
         log.forbid_earlier_restores().map_err(|error| error.to_string())?;
         log.close()?;
         Ok(imported)

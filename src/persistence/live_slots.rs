@@ -88,6 +88,7 @@ impl LiveSlots for EngineSlots {
 
 /// Encodes keys as the records of a base.
 pub(super) struct RecordEncoder {
+    kind: RecordKind,
     sequence: u64,
     time_ms: u64,
     /// With tiering, each value that can become cold is one image.
@@ -96,7 +97,17 @@ pub(super) struct RecordEncoder {
 
 impl RecordEncoder {
     pub fn new(keyspace: &Keyspace, sequence: u64, time_ms: u64) -> RecordEncoder {
-        RecordEncoder { sequence, time_ms, limits: keyspace.tiers().map(|tiers| tiers.limits) }
+        RecordEncoder {
+            kind: RecordKind::Effect,
+            sequence,
+            time_ms,
+            limits: keyspace.tiers().map(|tiers| tiers.limits),
+        }
+    }
+
+    /// Returns an encoder for images that follow the record `sequence` in a slot log.
+    pub fn repeating(keyspace: &Keyspace, sequence: u64, time_ms: u64) -> RecordEncoder {
+        RecordEncoder { kind: RecordKind::Image, ..RecordEncoder::new(keyspace, sequence, time_ms) }
     }
 
     /// Returns an encoder for records that get their sequence numbers and times later, from a `BaseWriter`.
@@ -110,14 +121,9 @@ impl RecordEncoder {
 
     /// Returns a function that appends a command to `out`.
     fn appender<'a>(&self, slot: SlotId, database: DbIndex, out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
-        let (sequence, time_ms) = (self.sequence, self.time_ms);
-        let header =
-            RecordHeader { kind: RecordKind::Effect, slot: Some(slot), database, sequence, time_ms, parts_after: 0 };
-        move |arguments| {
-            let (at, effect_bytes) = (out.len(), record::effect_bytes(arguments));
-            out.resize(at + record::record_bytes(effect_bytes), 0);
-            record::write(&mut out[at..], header, arguments, effect_bytes, 0);
-        }
+        let RecordEncoder { kind, sequence, time_ms, .. } = *self;
+        let header = RecordHeader { kind, slot: Some(slot), database, sequence, time_ms, parts_after: 0 };
+        move |arguments| record::append(out, header, arguments)
     }
 }
 

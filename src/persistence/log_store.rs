@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -82,6 +82,9 @@ impl Default for LogSizes {
     }
 }
 
+/// Each step of [`LogStore::summarize`] writes a manifest, and delays the next checkpoint.
+const SUMMARY_STEP_BYTES: u64 = 128 << 20;
+
 /// Selects when the journal of a log takes its disk space, and begins to accept changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JournalStart {
@@ -102,6 +105,8 @@ pub struct LogStore {
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
+    /// True if logs may lack the summaries that are due.
+    has_summary_work: AtomicBool,
     /// The last totals of the slot logs. This lock is not held while they are counted.
     totals: Mutex<Option<SlotLogTotals>>,
     /// Locked while the log is open.
@@ -238,6 +243,7 @@ impl LogStore {
             piece_limits,
             dropped_records: Mutex::new(dropped),
             skipped_bytes: AtomicU64::new(0),
+            has_summary_work: AtomicBool::new(engine.keyspace.has_tiers()),
             totals: Mutex::default(),
             directory: directory.clone(),
         };
@@ -287,7 +293,28 @@ impl LogStore {
         if checkpointer.is_some() {
             self.journal.restore_reserve_file();
         }
+        drop(checkpointer);
+        if let Ok(outcome) = &outcome {
+            self.summarize(2 * (outcome.appended_bytes + outcome.compacted_bytes), pacer);
+        }
         outcome.map_err(|error| error.to_string())
+    }
+
+    pub fn has_summary_work(&self) -> bool {
+        self.has_summary_work.load(Ordering::Relaxed)
+    }
+
+    /// With tiering, extends the summaries of the slot logs. Reads about `bytes` of them, or one step if that is more.
+    pub fn summarize(&self, bytes: u64, pacer: &mut dyn Pacer) {
+        let mut checkpointer = self.checkpointer.lock();
+        let Some(checkpointer) = &mut *checkpointer else { return };
+        let can_write = self.journal.state() == JournalState::Running && !self.journal.space().is_scarce();
+        let outcome = if can_write { checkpointer.summarize(bytes.max(SUMMARY_STEP_BYTES), pacer) } else { Ok(false) };
+        let has_more = outcome.unwrap_or_else(|error| {
+            tracing::warn!("The summaries of the log cannot be written, so the next start may take longer: {error}");
+            false
+        });
+        self.has_summary_work.store(has_more, Ordering::Relaxed);
     }
 
     fn run_checkpoint(

@@ -39,6 +39,7 @@ mod slot_log_totals;
 pub mod slot_sender;
 pub mod snapshot;
 mod snapshot_threads;
+mod tiered_loader;
 mod tiered_slots;
 mod undo_loader;
 mod write_activity;

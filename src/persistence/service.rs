@@ -398,6 +398,8 @@ impl PersistenceService {
                 if self.checkpoint(log, compact_all).is_ok() && activity == WriteActivity::Ended {
                     self.state.lock().activity.note_final_checkpoint(clock::steady_ms());
                 }
+            } else if log.has_summary_work() {
+                log.summarize(0, &mut self.checkpoint_pacer(log));
             }
             if !tuning.keep_spare_files {
                 log.journal.delete_spare_files();
@@ -562,7 +564,7 @@ impl PersistenceService {
     // ---- checkpoints --------------------------------------------------------------------------------------------
 
     /// Returns the start of the history that checkpoints must keep, or `u64::MAX`.
-    fn keep_from_ms(&self, log: &LogStore) -> u64 {
+    pub(crate) fn keep_from_ms(&self, log: &LogStore) -> u64 {
         let retention_ms = u64::from(self.engine.config.load().log_retention) * 1000;
         let now_ms = clock::unix_ms();
         let mut keep_from_ms = if retention_ms == 0 { u64::MAX } else { now_ms.saturating_sub(retention_ms) };
@@ -572,16 +574,20 @@ impl PersistenceService {
         keep_from_ms
     }
 
+    fn checkpoint_pacer<'s>(&'s self, log: &'s LogStore) -> MonitoringPacer<'s> {
+        let pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
+        MonitoringPacer { service: self, log, pacer, updated_ms: 0, appended_bytes: 0, has_writes: true }
+    }
+
     fn checkpoint(&self, log: &LogStore, compact_all: bool) -> Result<(), String> {
-        let keep_from_ms = self.keep_from_ms(log);
-        let mut pacer = MonitoringPacer {
-            service: self,
-            log,
-            pacer: IdleCorePacer::new(self.checkpoint_cpu_share.clone()),
-            updated_ms: 0,
-            appended_bytes: 0,
-            has_writes: true,
-        };
+        // A pause lets the waiting writes run.
+        while self.checkpoint_until_pause(log, compact_all)? {}
+        Ok(())
+    }
+
+    /// Returns true if the compaction of all slots has paused.
+    fn checkpoint_until_pause(&self, log: &LogStore, compact_all: bool) -> Result<bool, String> {
+        let (keep_from_ms, mut pacer) = (self.keep_from_ms(log), self.checkpoint_pacer(log));
         let started_ms = clock::steady_ms();
         let has_new_changes = log.journal.has_new_changes();
         self.state.lock().is_compacted &= !has_new_changes;
@@ -591,8 +597,9 @@ impl PersistenceService {
         need.on_checkpoint_end(&self.engine, &config);
         if pacer.is_cancelled() {
             // When the server runs again, its first checkpoint moves the remaining records of the journal.
-            return outcome.map(drop);
+            return outcome.map(|_| false);
         }
+        let has_paused = outcome.as_ref().is_ok_and(|outcome| outcome.has_paused_compaction);
         let mut state = self.state.lock();
         if compact_all {
             state.compacted_ms = clock::steady_ms();
@@ -629,7 +636,7 @@ impl PersistenceService {
             tracing::error!("Checkpoint error: {error}");
         }
         state.log_status.checkpoint_error = error.clone();
-        error.map_or(Ok(()), Err)
+        error.map_or(Ok(has_paused), Err)
     }
 
     fn rewrite(&self) {

@@ -9,17 +9,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::dead_records::DeadRecords;
-use super::images::key_of_image;
 use super::slot_history;
+use super::tiered_loader::TieredLoader;
 use super::tiered_slots::EngineTiers;
 use crate::base::key_slot::SlotId;
 use crate::config::LiveConfig;
 use crate::engine::Engine;
-use crate::engine::memory::cooling::Cooler;
 use crate::execution::registry;
-use crate::execution::replay::{ReplayError, Replayer};
+use crate::execution::replay::{CommandClassifier, ReplayError, Replayer};
 use crate::log::checkpoint::{NoPacer, TieredSlots};
-use crate::log::record::{Record, record_bytes};
+use crate::log::record::record_bytes;
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::tablespace::{Tablespace, TablespaceVersion};
@@ -27,12 +26,13 @@ use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::tiers::{Image, Position};
 
 /// Number of slots that a thread takes at a time.
 const SLOTS_PER_BATCH: usize = 16;
 /// A replay checks the memory after this many bytes of one slot.
-const BYTES_PER_MEMORY_CHECK: u64 = 1 << 20;
+pub(super) const BYTES_PER_MEMORY_CHECK: u64 = 1 << 20;
+/// With tiering, the threads often wait for the disk, and each needs some megabytes.
+const TIERED_THREADS: std::ops::RangeInclusive<usize> = 3..=16;
 /// Number of refused slots that are logged one by one. If a file is missing, there can be thousands.
 const LOGGED_REFUSALS: usize = 10;
 
@@ -54,13 +54,24 @@ pub fn load_slots(
 ) -> Result<(), String> {
     let (fatal, refusals, slots) = (Mutex::new(None), AtomicUsize::new(0), Vec::from_iter(SlotId::all()));
     let (version, tiers) = (&*tablespace.current(), EngineTiers::new(engine));
+    let classifier = CommandClassifier::default();
+    let threads = if tiers.is_some() { threads.clamp(*TIERED_THREADS.start(), *TIERED_THREADS.end()) } else { threads };
+    tiers.iter().for_each(|_| version.fit_to_cache(0));
     tiers.iter().for_each(|tiers| tiers.on_publication(tablespace.current(), Vec::new(), &mut NoPacer));
     let load = |slots: &[SlotId], next: &AtomicUsize, (replayer, buffer): &mut (Replayer, Vec<u8>)| {
         while let Some(batch) = slots.get(next.fetch_add(SLOTS_PER_BATCH, Ordering::Relaxed)..) {
-            version.request_logs(batch.iter().copied().take(SLOTS_PER_BATCH));
+            let batch_slots = batch.iter().copied().take(SLOTS_PER_BATCH);
+            if tiers.is_some() {
+                version.request_tails(batch_slots, true)
+            } else {
+                version.request_logs(batch_slots)
+            }
             for &slot in batch.iter().take(SLOTS_PER_BATCH) {
                 let loaded = match refused(slot) {
                     Some(reason) => Err(SlotLoadError::Slot(reason)),
+                    None if tiers.is_some() => {
+                        TieredLoader::new(engine, replayer, &classifier, slot).load(version, index, buffer)
+                    }
                     None => load_slot(engine, version, index, slot, replayer, buffer),
                 };
                 match loaded {
@@ -149,9 +160,6 @@ pub(super) fn load_slot(
     replayer: &mut Replayer,
     buffer: &mut Vec<u8>,
 ) -> Result<(), SlotLoadError> {
-    if engine.keyspace.has_tiers() {
-        return load_tiered_slot(engine, version, index, slot, replayer, buffer);
-    }
     let (mut sequence, mut dead) = (version.slot_log(slot).last_sequence, None::<DeadRecords>);
     let bytes = loop {
         let (mut number, mut bytes, mut checked_bytes) = (0, 0, 0);
@@ -182,54 +190,6 @@ pub(super) fn load_slot(
         })?;
     };
     engine.keyspace.lock(slot).set_sequence(sequence);
-    engine.persistence.load_progress.loaded_bytes.fetch_add(bytes, Ordering::Relaxed);
-    Ok(())
-}
-
-/// Like [`load_slot`]. The values of the images in the slot log are clean, and become cold if the memory is full.
-fn load_tiered_slot(
-    engine: &Engine,
-    version: &TablespaceVersion,
-    index: &SlotIndex,
-    slot: SlotId,
-    replayer: &mut Replayer,
-    buffer: &mut Vec<u8>,
-) -> Result<(), SlotLoadError> {
-    let (keyspace, config, mut cooler) = (&engine.keyspace, engine.config.load(), Cooler::default());
-    let (mut bytes, mut checked_bytes) = (0, 0);
-    let mut replay = |record: &Record<'_>, is_in_log: bool| {
-        replayer.replay_record(record)?;
-        let length = record_bytes(record.effect.bytes().len()) as u64;
-        if let Some(tiers) = keyspace.tiers().filter(|_| is_in_log)
-            && let Some((key, position)) = key_of_image(record.effect, tiers.limits).zip(Position::new(bytes, length))
-        {
-            let image = Image { db: record.header.database, key: keyspace.hasher().fingerprint(key), position };
-            keyspace.lock(slot).add_images(u64::MAX, [image]);
-        }
-        bytes += length;
-        if bytes >= checked_bytes + BYTES_PER_MEMORY_CHECK {
-            checked_bytes = bytes;
-            cooler.run(engine, &config);
-        }
-        Ok::<(), SlotLoadError>(())
-    };
-    version.visit_log(slot, buffer, |stored| replay(&stored.record, true))?;
-    let stored = version.slot_log(slot).last_sequence;
-    let set_sequence = |sequence| {
-        let mut slot = keyspace.lock(slot);
-        slot.set_sequence(sequence);
-        slot.restamp(stored, sequence);
-    };
-    set_sequence(stored);
-    // The changes from the journal must get higher stamps than those from the slot log.
-    keyspace.lock(slot).set_sequence(stored + 1);
-    let mut last = stored;
-    for record in slot_history::journal_records(version, index, slot) {
-        replay(&record, false)?;
-        last = record.header.sequence;
-    }
-    set_sequence(last);
-    cooler.run(engine, &config);
     engine.persistence.load_progress.loaded_bytes.fetch_add(bytes, Ordering::Relaxed);
     Ok(())
 }

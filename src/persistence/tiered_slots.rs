@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::images::{LogImages, key_of_image};
+use super::images::{LogImages, describe_image, key_of_image};
 use super::live_slots::RecordEncoder;
 use crate::base::hash::Fingerprint;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
@@ -92,7 +92,7 @@ impl TieredSlots for EngineTiers {
             let last = if is_edited && !is_urgent { moment.previous_sequence } else { moment.sequence };
             stamp <= last && !is_in_base
         };
-        let encoder = RecordEncoder::new(&self.engine.keyspace, moment.sequence, moment.time_ms);
+        let encoder = RecordEncoder::repeating(&self.engine.keyspace, moment.sequence, moment.time_ms);
         let mut next = (moment.sequence > 0 && self.has_changed_values(id)).then(Cursor::default);
         Box::new(std::iter::from_fn(move || {
             let (from, slot, mut records) = (next?, self.engine.keyspace.lock(id), Vec::new());
@@ -104,6 +104,23 @@ impl TieredSlots for EngineTiers {
 
     fn key_of_image(&self, effect: EncodedEffect<'_>) -> Option<Fingerprint> {
         key_of_image(effect, self.tiers().limits).map(|key| self.engine.keyspace.hasher().fingerprint(key))
+    }
+
+    fn describe_image(&self, effect: EncodedEffect<'_>, offset: u64, out: &mut Vec<u8>) -> bool {
+        let limits = || EncodingLimits::from_config(&self.engine.config.load());
+        describe_image(effect, offset, self.tiers().limits, limits, out).is_some()
+    }
+
+    fn image_bytes(&self, slot: SlotId) -> u64 {
+        self.tiers().usage_of(slot).image_bytes
+    }
+
+    fn do_writes_wait(&self) -> bool {
+        self.engine.persistence.restrictions() & restriction::NEEDS_IMAGES != 0
+    }
+
+    fn is_eager(&self) -> bool {
+        self.tiers().limits.is_eager()
     }
 
     fn on_publication(&self, version: Arc<TablespaceVersion>, slots: Vec<SlotImages>, pacer: &mut dyn Pacer) {

@@ -37,6 +37,7 @@ pub fn run(engine: &Arc<Engine>) {
         std::thread::sleep(Duration::from_millis(period_ms));
         // Load the configuration again, because it can change during the sleep.
         let config = engine.config.load();
+        crate::engine::memory::cooling::follow_resident_memory(engine, &config);
         // Expiry and eviction stop while a data set is loaded.
         if let Some(_background) = engine.background_lock.try_lock()
             && !engine.persistence.is_loading()
@@ -109,7 +110,9 @@ pub(crate) fn replication_cron(engine: &Engine, config: &Config) {
     // The stream for slow replicas may use three eighths of the memory that the data leaves to the process.
     let data_bytes = memory::used_bytes().saturating_sub(engine.replica_buffer_bytes());
     let free_bytes = engine.memory.budget.process_bytes_max().saturating_sub(data_bytes);
-    stream.limit_lag((free_bytes / 8 * 3).max(LAG_BYTES_MIN));
+    // With tiering, the data leaves no memory free, and the stored backlog is long.
+    let has_long_backlog = config.tiering && stream.is_stored() && config.repl_backlog_disk_size >= free_bytes;
+    stream.limit_lag(if has_long_backlog { 0 } else { free_bytes / 8 * 3 }.max(LAG_BYTES_MIN));
     engine.check_replicated_time();
     replicas.full_syncs.apply_config(config);
     for replica in replicas.all() {

@@ -29,6 +29,7 @@ use crate::base::interruption::{self, Plan};
 use crate::config::{Config, LiveConfig};
 use crate::engine::clients::mailbox::Message;
 use crate::engine::clients::{ClientHandle, Peer};
+use crate::engine::memory::cooling::Cooler;
 use crate::engine::memory::expiry::{self, ExpiryCycle};
 use crate::engine::shutdown::ShutdownKind;
 use crate::engine::{Engine, Session, Worker};
@@ -100,7 +101,10 @@ pub struct ServerState {
 
 impl Server {
     /// Starts a server with the data directory of `host`. `prepare` runs before the data set is loaded.
-    pub fn start(host: &Rc<Host>, config: Config, prepare: impl FnOnce(&Engine)) -> Server {
+    pub fn start(host: &Rc<Host>, mut config: Config, prepare: impl FnOnce(&Engine)) -> Server {
+        if config.appendonly && config.maxmemory == 0 && std::env::var_os("CAIRN_TEST_TIERING").is_some() {
+            (config.tiering, config.tiering_eager, config.maxmemory) = (true, true, 1 << 36);
+        }
         let primary = config.replicaof.clone();
         let hasher = KeyHasher::from_seed(u64::from(config.port), 2);
         let engine = Arc::new(Engine::new(LiveConfig::new(config, None), WORKERS, registry::count(), hasher));
@@ -297,6 +301,20 @@ impl Server {
         let log = self.state.service.current_log().expect("a log");
         let outcome = self.state.host.enter(|| log.checkpoint(compact_all, u64::MAX, &mut NoPacer));
         assert_eq!(outcome.expect("the disk has no faults").problems, []);
+        self.state.host.enter(|| Cooler::default().run(self.engine(), &self.engine().config.load()));
+    }
+
+    /// With tiering, makes the changed values cold.
+    pub fn cool_values(&self) {
+        if self.engine().keyspace.tiers().is_some_and(|tiers| tiers.usage().changed_bytes > 0)
+            && let Some(log) = self.state.service.current_log()
+        {
+            self.state.host.enter(|| {
+                // A scenario can fill the disk. Then the values stay in memory.
+                let _ = log.checkpoint(false, self.state.service.keep_from_ms(&log), &mut NoPacer);
+                Cooler::default().run(self.engine(), &self.engine().config.load());
+            });
+        }
     }
 
     pub fn sync_log(&self) {

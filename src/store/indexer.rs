@@ -74,8 +74,7 @@ impl SlotGuard<'_> {
         let (keyspace, mut changes) = (self.keyspace, self.changed_keys.take());
         let entry = self.db_or_empty(db).entry(at);
         let key = entry.key();
-        let is_indexed =
-            db == INDEXED_DB && keyspace.is_indexed() && keyspace.indexer().is_some_and(|indexer| indexer.covers(key));
+        let is_indexed = keyspace.may_index(db, key);
         if is_indexed || entry.has_type(ValueType::TimeSeries) && keyspace.notes_series() {
             let changes = changes.get_or_insert_default();
             if !changes.has_note(db, key, is_indexed) {

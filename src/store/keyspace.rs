@@ -248,8 +248,13 @@ impl Keyspace {
             != 0
     }
 
-    pub(super) fn is_indexed(&self) -> bool {
+    pub fn is_indexed(&self) -> bool {
         self.change_flags.load(Ordering::Relaxed) & change_flag::INDEXED != 0
+    }
+
+    /// Returns false if no index can have this key.
+    pub fn may_index(&self, db: DbIndex, key: &[u8]) -> bool {
+        db == super::indexer::INDEXED_DB && self.is_indexed() && self.indexer().is_some_and(|it| it.covers(key))
     }
 
     pub(super) fn indexer(&self) -> Option<&dyn KeyIndexer> {

@@ -11,6 +11,7 @@ use super::error::ToolError;
 use super::progress::progress_bar;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
+use crate::base::memory_limit::memory_limit_bytes;
 use crate::config::{self, CommandLine, Config, LiveConfig, write_defaults};
 use crate::engine::Engine;
 use crate::execution::{CommandLookup, registry};
@@ -22,6 +23,8 @@ use crate::tool::local_path::local_path;
 use crate::tool::plural::counted;
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
+/// The data of a compressed file rarely needs this many times its size. If it may not fit, the import uses tiering.
+const GROWTH_FACTOR_MAX: u64 = 16;
 
 /// Import a data set of Redis into a data directory
 ///
@@ -77,7 +80,7 @@ fn import_config(arguments: &ImportArguments) -> Result<Config, ToolError> {
 }
 
 pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
-    let config = import_config(arguments)?;
+    let mut config = import_config(arguments)?;
     let source = match (&arguments.rdb, &arguments.aof) {
         (Some(file), _) => {
             fs::metadata(file).map_err(|error| ToolError::file(file, error))?;
@@ -86,6 +89,9 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, ToolError> {
         (None, Some(path)) => append_only_source(path, &config)?,
         (None, None) => return Err("--rdb or --aof is needed".into()),
     };
+    if source.bytes() > memory_limit_bytes() / GROWTH_FACTOR_MAX {
+        (config.tiering, config.maxmemory) = (true, memory_limit_bytes() / 8 * 5);
+    }
     let is_new = !arguments.into.exists();
     let hasher = KeyHasher::from_entropy();
     let engine = Arc::new(Engine::new(LiveConfig::new(config, None), 1, registry::count(), hasher));

@@ -306,6 +306,12 @@ def tiering(start):
     for stopped in (source, server):
         stopped.kill()
         shutil.rmtree(stopped.directory / "cairn-log")
+    server.tool("import", "--rdb", source.directory / "dump.rdb", "--into", source.directory)
+    server.tool("check", source.directory)
+    source.start()
+    check_cold_strings(source, count, length)
+    source.kill()
+    shutil.rmtree(source.directory / "cairn-log")
     (source.directory / "dump.rdb").rename(server.directory / "dump.rdb")
     print(f"  the import takes {server.start():.0f} s", flush=True)
     (server.directory / "dump.rdb").unlink()
@@ -320,6 +326,7 @@ def tiering(start):
     shutil.rmtree(replica.directory)
     server.kill()
     print(f"  a start after a kill takes {server.start():.0f} s", flush=True)
+    assert server.read_bytes() < count * length // 2, "the start has read the values"
     check_cold_strings(server, count, length)
     path, target = server.directory.with_name("backup"), start(*TIERING)
     server.tool("backup", path, "--server", f"127.0.0.1:{server.port}")

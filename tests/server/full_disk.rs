@@ -13,9 +13,10 @@ use crate::atomic_moves::{RANGE, last_move, wait_for_end};
 use crate::backup::{backup, moment, restore};
 use crate::replication::wait_for_link;
 use crate::support::{
-    Client, DataDirectory, Node, Random, Reply, Server, check, encode_command, extra_workers, free_port, start_cluster,
-    wait_until,
+    Client, DataDirectory, EAGER_TIERING, Node, Random, Reply, Server, check, encode_command, extra_workers, free_port,
+    start_cluster, wait_until,
 };
+use crate::tiering;
 use crate::tool::Directory;
 
 const IMAGE_BYTES: u64 = 96 << 20;
@@ -163,6 +164,47 @@ fn assert_flush_frees_space(client: &mut Client) {
 fn arguments(path: &Path) -> [String; 6] {
     let words = ["--dir", path.to_str().expect("UTF-8"), "--log-checkpoint-bytes", "1mb", "--io-threads", "2"];
     words.map(str::to_owned)
+}
+
+#[test]
+fn with_tiering_a_full_disk_serves_reads_and_deletions() {
+    let Some(disk) = small_disk("with_tiering_a_full_disk_serves_reads", LARGER_IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let options =
+        ["--dir", path.to_str().expect("UTF-8"), "--io-threads", "2", "--tiering", "yes", "--maxmemory", "30mb"];
+    let (mut server, mut counts) = (Server::start_on(&messages, &options), [0; WRITERS]);
+    write_until_full(&server, &mut counts);
+    for _ in 0..2 {
+        assert_complete(&server, &counts);
+        assert!(tiering::number(&mut server.client(), "tiering_cold_bytes") > 30 << 20);
+        server = server.kill_and_restart(&messages, &options);
+    }
+    let mut client = server.client();
+    for number in 0..std::mem::take(&mut counts[0]) {
+        wait_until("the key is deleted", || client.run(&format!("DEL 0:{number}")) == Reply::Integer(1));
+    }
+    wait_until("writes work", || !client.run("SET other 1").is_error());
+    assert_complete(&server, &counts);
+}
+
+#[test]
+fn with_tiering_an_undo_leaves_the_other_values_cold() {
+    const SCRIPT: &str = "for i = 0, 19 do redis.call('set', '{' .. i .. '}0', 'new') end \
+        for i = 1, 300 do redis.call('set', 'big', string.rep('v', 1e6)) end";
+    let Some(disk) = small_disk("with_tiering_an_undo_leaves", LARGER_IMAGE_BYTES) else { return };
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let server = Server::start_on(&messages, &[EAGER_TIERING, &["--dir", path.to_str().expect("UTF-8")]].concat());
+    let mut client = server.client();
+    let keys = || (0..20).flat_map(|tag| (0..10).map(move |number| format!("{{{tag}}}{number}")));
+    keys().for_each(|key| check(&mut client, &format!("SET {key} {key}")));
+    tiering::wait_until_cold(&mut client);
+    // The reply of INFO shows the moment after the undo, before a checkpoint could cool the values.
+    client.send_line(&format!("EVAL \"{SCRIPT}\" 0"));
+    client.send_line("INFO tiering");
+    assert!(client.reply().is_error() && server.log().contains("was undone"));
+    let info = client.reply();
+    assert!(["180", "200"].iter().any(|count| info.text().contains(&format!("cold_keys:{count}\r"))), "{info:?}");
+    keys().for_each(|key| assert_eq!(client.run(&format!("GET {key}")).text(), key));
 }
 
 #[test]

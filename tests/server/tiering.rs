@@ -9,6 +9,7 @@ use cairn::store::ValueType;
 use crate::atomic_moves::send_all;
 use crate::conformance::{USUAL, assert_in_sync, change, digest, fill, key, wait_for_job};
 use crate::discarded_writes::{OPTIONS, follow};
+use crate::shards::start_shards;
 use crate::support::{
     Client, DataDirectory, EAGER_TIERING, Random, Reply, Server, check, run_to_exit, seed_from_environment, wait_until,
 };
@@ -20,11 +21,11 @@ const LIMITED: &[&str] = &["--tiering", "yes", "--maxmemory", "40mb", "--repl-di
 const KEY_COUNT: u64 = 10_000;
 const VALUE_BYTES: usize = 16_000;
 
-fn number(client: &mut Client, field: &str) -> u64 {
+pub fn number(client: &mut Client, field: &str) -> u64 {
     client.info("everything", field).parse().unwrap()
 }
 
-fn wait_until_cold(client: &mut Client) {
+pub fn wait_until_cold(client: &mut Client) {
     wait_until("all values are cold", || {
         number(client, "tiering_changed_bytes") + number(client, "tiering_clean_bytes") == 0
     });
@@ -65,10 +66,12 @@ fn each_type_comes_back_as_it_was() {
     follow(&plain, &tiered);
     let mut client = tiered.client();
     fill(&mut client, &USUAL);
-    // The changes give expiries to the fields of the hashes, which then stay in memory.
-    for cold_types in [12, 11, 11] {
+    for _ in 0..3 {
         wait_until_cold(&mut client);
-        assert!(number(&mut client, "tiering_cold_keys") >= cold_types * USUAL.len() as u64);
+        // The changes give expiries to some fields. These hashes stay in memory, like the values of four types.
+        let keyspace = client.info("keyspace", "db0");
+        let expiring_hashes: u64 = keyspace.rsplit("subexpiry=").next().unwrap().parse().unwrap();
+        assert_eq!(number(&mut client, "tiering_cold_keys"), 12 * USUAL.len() as u64 - expiring_hashes, "{keyspace}");
         assert_in_sync(&tiered, &plain);
         for key in ValueType::ALL.into_iter().flat_map(|one| USUAL.map(|size| key(one, size))) {
             for line in ["OBJECT ENCODING", "PEXPIRETIME", "TYPE"].map(|command| format!("{command} {key}")) {
@@ -97,6 +100,10 @@ fn only_commands_that_need_a_value_read_it_and_they_hold_no_lock_meanwhile() {
     );
     check(&mut client, "MULTI\nLPOP l\nHGET h f\nEXEC => [\"x\" \"v\"]");
     assert_eq!(["tiering_reads", "tiering_blocking_reads"].map(|field| number(&mut client, field)), [6, 0]);
+    check(&mut client, "RPUSH order a d");
+    wait_until_cold(&mut client);
+    check(&mut client, "SORT order BY * DESC => [\"d\" \"a\"]\nSORT order BY nosort GET * => [\"1\" \"4\"]");
+    assert_eq!(number(&mut client, "tiering_blocking_reads"), 0);
     wait_until_cold(&mut client);
     check(&mut client, "EVAL \"return redis.call('get','a')\" 0 => \"1\"");
     assert_eq!(number(&mut client, "tiering_blocking_reads"), 1);
@@ -138,6 +145,44 @@ fn four_times_the_memory_is_overwritten_restarted_replicated_and_imported() {
     wait_for_job(&server, "rdb_bgsave_in_progress");
     fs::copy(directory.path("dump.rdb"), of_snapshot.path("dump.rdb")).unwrap();
     assert_has_all(&Server::start_on(&of_snapshot, LIMITED), 2);
+}
+
+#[test]
+fn a_start_reads_keys_and_not_values() {
+    let directory = DataDirectory::new();
+    let mut server = Server::start_on(&directory, LIMITED);
+    let mut client = server.client();
+    // As in a large data set, each slot has many values.
+    let tagged = |line: String, key: u64| line.replacen(" k", &format!(" {{{}}}k", key % 20), 1);
+    send_all(&mut client, (0..KEY_COUNT).map(|key| tagged(write_line(key, 0), key)));
+    check(&mut client, "BGREWRITEAOF");
+    wait_for_job(&server, "aof_rewrite_in_progress");
+    let changes = ["HSET k1 g 1", "PEXPIREAT k2 4000000000000", "DEL k3", "APPEND k4 x", "MOVE k5 1", "SET k6 short"];
+    send_all(&mut client, (1..).zip(changes).map(|(key, line)| tagged(line.into(), key)));
+    check(&mut client, "SWAPDB 0 2");
+    let expected = digest(&server);
+    server.kill();
+    let server = Server::start_on(&directory, LIMITED);
+    let counters = fs::read_to_string(format!("/proc/{}/io", server.process_id())).unwrap();
+    let read_bytes: u64 = counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap();
+    assert!(read_bytes < KEY_COUNT * VALUE_BYTES as u64 / 20, "{read_bytes}");
+    assert_eq!(digest(&server), expected);
+}
+
+#[test]
+fn a_start_does_without_a_damaged_summary() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, EAGER_TIERING);
+    check(&mut server.client(), "SET the-key value\nBGREWRITEAOF");
+    wait_for_job(&server, "aof_rewrite_in_progress");
+    let path = &directory.log_files("slots-")[0];
+    let (bytes, file) = (fs::read(path).unwrap(), fs::File::options().write(true).open(path).unwrap());
+    // In an image, the length of the value follows the key.
+    let places = bytes.windows(8).enumerate().filter(|(_, text)| text.starts_with(b"the-key") && text[7] != 5);
+    places.for_each(|(at, _)| file.write_all_at(b"X", at as u64).unwrap());
+    let server = server.kill_and_restart(&directory, EAGER_TIERING);
+    check(&mut server.client(), "GET the-key => \"value\"");
+    assert!(server.log().contains("The whole log of slot"), "{}", server.log());
 }
 
 #[test]
@@ -267,20 +312,38 @@ fn indexes_find_cold_documents() {
     check(&mut client, "FT.CREATE i SCHEMA t TEXT\nEXPIRE d1 10000\nDEL d3");
     let query = "FT.SEARCH i red => [:1 \"d1\" [\"t\" \"red shoes\"]]";
     check(&mut client, query);
+    check(&mut client, "FT.AGGREGATE i blue LOAD 1 @t => [:1 [\"t\" \"blue shoes\"]]");
+    assert_eq!(number(&mut client, "tiering_blocking_reads"), 0);
     check(&mut server.kill_and_restart(&directory, EAGER_TIERING).client(), query);
 }
 
 #[test]
-fn tiering_needs_the_log_and_a_limit() {
-    for (arguments, reason) in
-        [(["--appendonly", "no"], "needs appendonly yes"), (["--maxmemory", "0"], "needs a maxmemory")]
-    {
-        let exit = run_to_exit(&[LIMITED, &arguments].concat(), "");
-        assert!(exit.output.contains(reason), "{}", exit.output);
-        let error = Server::start_with(LIMITED).client().command(&["CONFIG", "SET", &arguments[0][2..], arguments[1]]);
-        assert!(error.error().contains(reason), "{error:?}");
+fn tiering_needs_the_log_and_has_its_own_defaults() {
+    let exit = run_to_exit(&[LIMITED, &["--appendonly", "no"]].concat(), "");
+    assert!(exit.output.contains("needs appendonly yes"), "{}", exit.output);
+    let server = Server::start_with(LIMITED);
+    let mut client = server.client();
+    assert!(client.run("CONFIG SET appendonly no").error().contains("needs appendonly yes"));
+    check(&mut client, "CONFIG GET save => [\"save\" \"\"]\nCONFIG SET maxmemory 0 => +OK");
+    assert!(number(&mut client, "maxmemory") > MAXMEMORY);
+    let large = Server::start_with(&["--tiering", "yes", "--maxmemory", "1gb"]);
+    check(&mut large.client(), "CONFIG GET repl-backlog-disk-size => [_ \"4294967296\"]");
+}
+
+#[test]
+fn a_transaction_across_shards_holds_no_lock_while_it_reads() {
+    let nodes = start_shards("ggg", EAGER_TIERING);
+    let mut client = nodes[0].standalone();
+    check(&mut client, "MSET a 1 b 2 c 3");
+    let lines =
+        ["MGET a b c => [\"1\" \"2\" \"3\"]", "MULTI\nINCR a\nINCR b\nEXEC => [:2 :3]", "RENAME a b\nGET b => \"2\""];
+    for line in lines {
+        nodes.iter().for_each(|node| wait_until_cold(&mut node.server.client()));
+        check(&mut client, line);
     }
-    check(&mut Server::start_with(LIMITED).client(), "CONFIG GET save => [\"save\" \"\"]");
+    let sum = |field| nodes.iter().map(|node| number(&mut node.server.client(), field)).sum::<u64>();
+    assert!(sum("tiering_reads") >= 6);
+    assert_eq!(sum("tiering_blocking_reads"), 0);
 }
 
 /// `tests/fixtures/make-tiering` has written this log.

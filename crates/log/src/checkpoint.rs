@@ -165,6 +165,8 @@ pub struct CheckpointOutcome {
     pub problems: Vec<SlotProblem>,
     /// Time of the oldest base that waits. The next checkpoint with a later `keep_from_ms` compacts its slot.
     pub waiting_base_ms: Option<u64>,
+    /// True if the compaction of all slots has stopped, because writes wait. The next such checkpoint continues it.
+    pub has_paused_compaction: bool,
 }
 
 impl CheckpointOutcome {
@@ -253,6 +255,10 @@ pub struct Checkpointer {
     piece_limits: PieceLimits,
     /// True if the last checkpoint lacked disk space. The next one then uses no temporary file.
     has_lacked_space: bool,
+    /// The index of the slot at which a paused compaction of all slots continues, or 0.
+    next_compaction: usize,
+    /// The index of the slot at which [`Checkpointer::summarize`] continues.
+    next_summary: usize,
 }
 
 impl Checkpointer {
@@ -276,6 +282,8 @@ impl Checkpointer {
             waiting_bases: BTreeMap::new(),
             piece_limits: PieceLimits::of_process(),
             has_lacked_space: false,
+            next_compaction: 0,
+            next_summary: 0,
         }
     }
 
@@ -338,7 +346,7 @@ impl Checkpointer {
     ) -> io::Result<CheckpointOutcome> {
         let (tablespace, rules) = (self.tablespace.clone(), self.rules.clone());
         let (stored, limits) = (tablespace.current().last_sequences(), &self.piece_limits);
-        tablespace.current().fit_to_cache(limits.spare_cache_bytes());
+        tablespace.current().fit_to_cache(if rules.tiered_slots.is_some() { 0 } else { limits.spare_cache_bytes() });
         let storage = (!self.has_lacked_space).then_some(&*tablespace.storage);
         let index = SlotIndex::build_in_pieces(options.segments, &stored, storage, limits, &mut || pacer.pause());
         source.sync()?;
@@ -348,6 +356,7 @@ impl Checkpointer {
             (CheckpointOutcome::default(), Vec::new(), rules.tiered_slots.as_deref());
         let damaged = options.segments.iter().filter(|segment| segment.is_damaged());
         let mut blocked_segments: BTreeSet<u64> = damaged.map(|segment| segment.number()).collect();
+        let first_compacted = if options.compact_all { std::mem::take(&mut self.next_compaction) } else { 0 };
         std::thread::scope(|scope| {
             let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
             let mut helpers = Helpers::start(scope, if tiered.is_some() { 0 } else { pacer.helper_count() }, work);
@@ -362,6 +371,16 @@ impl Checkpointer {
                 if slot.index().is_multiple_of(REQUESTED_SLOTS) {
                     request_logs(batch.base_version(), work, slot);
                 }
+                let mut compact_all = options.compact_all && slot.index() >= first_compacted;
+                compact_all &= !outcome.has_paused_compaction;
+                if compact_all
+                    && slot.index() > first_compacted
+                    && outcome.compacted_bytes >= publish_bytes
+                    && tiered.is_some_and(|tiered| tiered.do_writes_wait())
+                {
+                    (self.next_compaction, outcome.has_paused_compaction, compact_all) = (slot.index(), true, false);
+                }
+                let options = &CheckpointOptions { compact_all, ..*options };
                 let prepared = helpers.take(slot).filter(|_| !self.waiting_bases.contains_key(&slot));
                 let moved = match prepared.map(|(new, records)| new.store_copy(records, &mut batch, &mut outcome)) {
                     Some(stored @ (Ok(()) | Err(CheckpointSlotError::Io(_)))) => stored,

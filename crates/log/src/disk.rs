@@ -228,7 +228,7 @@ impl DiskFile {
         let (path, flags) = (format!("/proc/self/fd/{}", self.file.as_raw_fd()), OFlags::DIRECT | OFlags::CLOEXEC);
         let file = File::from(rustix::fs::open(path, OFlags::RDONLY | flags, Mode::empty()).ok()?);
         // Some file systems refuse only the reads.
-        read_direct(&file, &mut [0], 0).is_ok().then_some(file)
+        super::direct_reads::is_readable(&file).then_some(file)
     }
 
     fn offsets(range: &Range<u64>) -> (libc::off_t, libc::off_t) {
@@ -246,21 +246,6 @@ impl DiskFile {
     }
 }
 
-/// Reads from a file with `O_DIRECT`, which needs whole blocks and an aligned buffer.
-fn read_direct(file: &File, into: &mut [u8], at: u64) -> io::Result<()> {
-    const BLOCK_BYTES: usize = 4096;
-    const STEP_BYTES: usize = 1 << 20;
-    let mut memory = vec![0; into.len().min(STEP_BYTES) + 3 * BLOCK_BYTES];
-    let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
-    for (piece, at) in into.chunks_mut(STEP_BYTES).zip((at..).step_by(STEP_BYTES)) {
-        let skipped = (at % BLOCK_BYTES as u64) as usize;
-        let blocks = &mut memory[aligned..][..(skipped + piece.len()).next_multiple_of(BLOCK_BYTES)];
-        let count = rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut *blocks, at - skipped as u64))?;
-        piece.copy_from_slice(blocks[..count].get(skipped..skipped + piece.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
-    }
-    Ok(())
-}
-
 impl StorageFile for DiskFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
@@ -274,11 +259,8 @@ impl StorageFile for DiskFile {
         self.file.read_exact_at(into, at)
     }
 
-    fn read_uncached(&self, into: &mut [u8], at: u64) -> io::Result<()> {
-        match self.direct.get_or_init(|| self.open_direct()) {
-            Some(direct) => read_direct(direct, into, at),
-            None => self.read_at(into, at),
-        }
+    fn direct_file(&self) -> Option<&File> {
+        self.direct.get_or_init(|| self.open_direct()).as_ref()
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {

@@ -9,6 +9,7 @@
 
 pub mod checkpoint;
 pub mod compaction;
+pub mod direct_reads;
 pub mod directory_lock;
 pub mod disk;
 pub mod extents;
@@ -43,6 +44,7 @@ pub mod slot_tailer;
 pub mod space;
 pub mod storage;
 mod store_faults;
+pub mod summary;
 pub mod tablespace;
 #[cfg(test)]
 mod test_commands;

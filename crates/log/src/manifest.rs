@@ -32,6 +32,9 @@ const VERSION_OFFSET: u64 = 8;
 const NUMBER_OFFSET: u64 = 16;
 const HEADER_BYTES: usize = 40;
 const SLOT_BYTES: usize = 48;
+/// Set in the slot number of an entry if the entry of its summary follows.
+const HAS_SUMMARY: u16 = 1 << 15;
+const MARK_BYTES: usize = 24;
 const EXTENT_BYTES: usize = 16;
 const SEGMENT_END_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
@@ -51,9 +54,56 @@ pub struct SlotLog {
     pub compacted_bytes: u64,
     /// Earliest time to which this log can restore the slot, as Unix time in milliseconds.
     pub restorable_from_ms: u64,
+    pub summary: Option<Arc<Summary>>,
+}
+
+/// See `summary.rs`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    pub log: SlotLog,
+    /// The end of the records in the slot log that the summary stands for.
+    pub covered: LogMark,
+}
+
+/// A place between two records of a log. The fields are those that the log would have if it ended there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogMark {
+    pub bytes: u64,
+    pub records: u64,
+    pub checksum: u32,
+}
+
+impl LogMark {
+    pub(super) fn is_at_or_before(self, other: LogMark) -> bool {
+        self.bytes <= other.bytes && self.records <= other.records
+    }
+
+    pub(super) fn encode(self) -> [u8; MARK_BYTES] {
+        let words = [self.bytes, self.records, self.checksum.into()].map(u64::to_le_bytes);
+        words.as_flattened().try_into().expect("a mark has three words")
+    }
+
+    pub(super) fn decode(bytes: &[u8; MARK_BYTES]) -> LogMark {
+        let word = |index: usize| u64::from_le_bytes(bytes.as_chunks().0[index]);
+        LogMark { bytes: word(0), records: word(1), checksum: word(2) as u32 }
+    }
 }
 
 impl SlotLog {
+    pub fn end(&self) -> LogMark {
+        LogMark { bytes: self.bytes, records: self.records, checksum: self.checksum }
+    }
+
+    /// Returns the end of the records that the summary stands for.
+    pub fn summarized(&self) -> LogMark {
+        self.summary.as_ref().map_or_else(LogMark::default, |summary| summary.covered)
+    }
+
+    /// Returns the extents of the log and of its summary.
+    pub(super) fn all_extents(&self) -> impl Iterator<Item = &Extent> {
+        self.extents.iter().chain(self.summary.iter().flat_map(|summary| &summary.log.extents))
+    }
+
     /// Returns the total length of the extents, in bytes.
     pub fn capacity_bytes(&self) -> u64 {
         self.extents.iter().map(|extent| extent.bytes()).sum()
@@ -181,13 +231,14 @@ pub fn encode<'a>(
     pause: &mut dyn FnMut(),
 ) -> Vec<u8> {
     const STEP_SLOTS: usize = 1024;
-    let (mut count, mut extents) = (0, 0);
+    let (mut count, mut extents, mut summary_bytes) = (0, 0, 0);
     for (_, log) in slots.clone() {
         count += 1;
-        extents += log.extents.len();
+        extents += log.all_extents().count();
+        summary_bytes += log.summary.as_ref().map_or(0, |_| SLOT_BYTES + MARK_BYTES);
     }
     let journal_bytes = 8 * journal.heads.len() + SEGMENT_END_BYTES * journal.segment_ends.len();
-    let len = HEADER_BYTES + journal_bytes + SLOT_BYTES * count + EXTENT_BYTES * extents;
+    let len = HEADER_BYTES + journal_bytes + SLOT_BYTES * count + summary_bytes + EXTENT_BYTES * extents;
     let mut bytes = Vec::with_capacity(len + CHECKSUM_BYTES);
     let mut hasher = crc32fast::Hasher::new();
     bytes.extend_from_slice(MAGIC);
@@ -207,7 +258,11 @@ pub fn encode<'a>(
     while bytes.len() < len {
         let from = bytes.len();
         for (slot, log) in slots.by_ref().take(STEP_SLOTS) {
-            encode_slot(slot, log, &mut bytes);
+            encode_log(slot.number() | log.summary.as_ref().map_or(0, |_| HAS_SUMMARY), log, &mut bytes);
+            if let Some(summary) = &log.summary {
+                encode_log(slot.number(), &summary.log, &mut bytes);
+                bytes.extend_from_slice(&summary.covered.encode());
+            }
         }
         hasher.update(&bytes[from..]);
         pause();
@@ -217,9 +272,9 @@ pub fn encode<'a>(
     bytes
 }
 
-fn encode_slot(slot: SlotId, log: &SlotLog, bytes: &mut Vec<u8>) {
+fn encode_log(number: u16, log: &SlotLog, bytes: &mut Vec<u8>) {
     let mut entry = [0; SLOT_BYTES];
-    entry[0..2].copy_from_slice(&slot.number().to_le_bytes());
+    entry[0..2].copy_from_slice(&number.to_le_bytes());
     entry[2..4].copy_from_slice(&(log.extents.len() as u16).to_le_bytes());
     entry[4..8].copy_from_slice(&log.checksum.to_le_bytes());
     entry[8..16].copy_from_slice(&log.last_sequence.to_le_bytes());
@@ -320,12 +375,26 @@ pub fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
 }
 
 fn decode_slot(fields: &mut FieldReader<'_>) -> Result<(SlotId, SlotLog), ManifestError> {
-    let number = fields.u16()?;
+    let field = fields.u16()?;
+    let number = field & !HAS_SUMMARY;
     let wrong = |what: &str| ManifestError::Invalid(format!("slot {number}: {what}"));
     let slot = SlotId::in_log(number).ok_or_else(|| wrong("no such slot"))?;
+    let mut log = decode_log(fields, &wrong)?;
+    if field != number {
+        let is_same_slot = fields.u16()? == number;
+        let summary = Summary { log: decode_log(fields, &wrong)?, covered: LogMark::decode(fields.take_bytes()?) };
+        if !is_same_slot || !summary.covered.is_at_or_before(log.end()) {
+            return Err(wrong("its summary does not fit its log"));
+        }
+        log.summary = Some(Arc::new(summary));
+    }
+    Ok((slot, log))
+}
+
+fn decode_log(fields: &mut FieldReader<'_>, wrong: &dyn Fn(&str) -> ManifestError) -> Result<SlotLog, ManifestError> {
     let extent_count = usize::from(fields.u16()?);
     let checksum = fields.u32()?;
-    let sequence = fields.u64()?;
+    let last_sequence = fields.u64()?;
     let (bytes, records) = (fields.u64()?, fields.u64()?);
     let (compacted_bytes, restorable_from_ms) = (fields.u64()?, fields.u64()?);
     let mut extents = Vec::with_capacity(extent_count);
@@ -342,8 +411,16 @@ fn decode_slot(fields: &mut FieldReader<'_>) -> Result<(SlotId, SlotLog), Manife
         }
         extents.push(Extent { file, start_units: start_units as u32, units });
     }
-    let log =
-        SlotLog { extents, checksum, last_sequence: sequence, bytes, records, compacted_bytes, restorable_from_ms };
+    let log = SlotLog {
+        extents,
+        checksum,
+        last_sequence,
+        bytes,
+        records,
+        compacted_bytes,
+        restorable_from_ms,
+        summary: None,
+    };
     if log.bytes > log.capacity_bytes() {
         return Err(wrong("its extents are shorter than its log"));
     }
@@ -353,13 +430,13 @@ fn decode_slot(fields: &mut FieldReader<'_>) -> Result<(SlotId, SlotLog), Manife
     if log.compacted_bytes > log.bytes || log.records > log.bytes / RECORD_BYTES_MIN as u64 {
         return Err(wrong("its lengths contradict each other"));
     }
-    Ok((slot, log))
+    Ok(log)
 }
 
 fn check_overlaps(slots: &[(SlotId, Arc<SlotLog>)]) -> Result<(), ManifestError> {
     let mut extents: Vec<(Extent, SlotId)> = Vec::new();
     for (slot, log) in slots {
-        extents.extend(log.extents.iter().map(|extent| (*extent, *slot)));
+        extents.extend(log.all_extents().map(|extent| (*extent, *slot)));
     }
     extents.sort_unstable();
     for pair in extents.windows(2) {
@@ -390,6 +467,7 @@ mod tests {
             records: 40,
             compacted_bytes: 4000,
             restorable_from_ms: 1_795_000_000_123,
+            summary: None,
         };
         let second = SlotLog { last_sequence: 9, ..SlotLog::default() };
         let journal = JournalBounds {

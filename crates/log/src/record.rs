@@ -50,6 +50,12 @@ pub enum RecordKind {
     /// Only in the journal, as the last record of a segment. The sequence field is the number of the next segment in
     /// the lane.
     Sealed = 2,
+    /// Only in a slot log: an effect that writes the value which its key already has. See `checkpoint/tiered_slots.rs`.
+    Image = 3,
+    /// Only in a summary: the keys of some images. See `summary.rs`.
+    Keys = 4,
+    /// Only in a summary: the two marks of a part of the slot log.
+    Part = 5,
 }
 
 /// Header of a record, without the length and the checksums.
@@ -147,6 +153,14 @@ pub fn write(into: &mut [u8], header: RecordHeader, arguments: &[&[u8]], effect_
     write_effect(&mut into[RECORD_HEADER_BYTES..end], arguments);
     into[end..].fill(0);
     write_header(into, header, effect_bytes, epoch);
+}
+
+/// Appends a record in the format of a slot log.
+#[inline]
+pub fn append(out: &mut Vec<u8>, header: RecordHeader, arguments: &[&[u8]]) {
+    let (at, effect_bytes) = (out.len(), effect_bytes(arguments));
+    out.resize(at + record_bytes(effect_bytes), 0);
+    write(&mut out[at..], header, arguments, effect_bytes, 0);
 }
 
 /// Encodes the arguments of a command as an effect.
@@ -274,7 +288,7 @@ pub fn read(bytes: &[u8], epoch: u64) -> RecordReadResult<'_> {
     }
     let Some(header) = fields.header() else { return RecordReadResult::Corrupt(RecordFault::Invalid) };
     let effect = EncodedEffect(&bytes[RECORD_HEADER_BYTES..effect_end]);
-    if header.kind == RecordKind::Effect && !effect.is_valid() {
+    if header.slot.is_some() && !effect.is_valid() {
         return RecordReadResult::Corrupt(RecordFault::Invalid);
     }
     RecordReadResult::Valid(Record { header, effect }, total)
@@ -339,6 +353,9 @@ impl HeaderFields {
             0 if slot.is_some() => RecordKind::Effect,
             1 if self.slot() == NO_SLOT => RecordKind::Synced,
             2 if self.slot() == NO_SLOT => RecordKind::Sealed,
+            3 if slot.is_some() => RecordKind::Image,
+            4 if slot.is_some() => RecordKind::Keys,
+            5 if slot.is_some() => RecordKind::Part,
             _ => return None,
         };
         if self.sequence > NUMBER_MAX {

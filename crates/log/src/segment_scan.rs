@@ -115,6 +115,9 @@ pub(super) fn scan_segment(
                         scan.next_segment = Some(header.sequence);
                         return Ok(scan);
                     }
+                    RecordKind::Image | RecordKind::Keys | RecordKind::Part => {
+                        return Err(InvalidRecord { offset: at - total });
+                    }
                 }
                 continue;
             }

@@ -157,6 +157,11 @@ impl SlotLogBatch<'_> {
         &mut self.buffer
     }
 
+    /// Returns true if a log was changed since the last `publish`.
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Returns how many bytes of disk space the changes since the last `publish` need.
     pub fn added_bytes(&self) -> u64 {
         self.added_bytes
@@ -212,7 +217,7 @@ impl SlotLogBatch<'_> {
         SlotLogBatch::check_extents(&log)?;
         self.schedule_writes(&mut log, 0, 0, change);
         log.compacted_bytes = log.bytes;
-        self.freed.extend_from_slice(&self.base_version.slot_log(slot).extents);
+        self.freed.extend(self.base_version.slot_log(slot).all_extents());
         self.changes.push((slot, log));
         Ok(())
     }
@@ -756,13 +761,11 @@ mod tests {
             let mut buffer = Vec::new();
             version.read_log(one, &mut buffer).and_then(|records| records.check_all()).unwrap_err()
         };
-        let (first, second, third) = (record(one, 3, b"a"), record(one, 5, b"b"), record(one, 6, b"c"));
-        let fault = refused([first.clone(), second.clone(), record(one, 4, b"c")]);
-        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 5, found: 4 });
-        assert_eq!((fault.file.as_str(), fault.offset), ("slots-0000", 4096 + 80));
-        assert_eq!(fault.to_string(), "slot 1: slots-0000 at 4176: record 4 follows record 5");
+        let (first, second, third) = (record(one, 3, b"a"), record(one, 5, b"b"), record(one, 7, b"c"));
         let fault = refused([first.clone(), second.clone(), record(one, 5, b"c")]);
-        assert_eq!(fault.cause, SlotFaultCause::LogChecksum);
+        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 5, found: 5 });
+        assert_eq!((fault.file.as_str(), fault.offset), ("slots-0000", 4096 + 80));
+        assert_eq!(fault.to_string(), "slot 1: slots-0000 at 4176: record 5 follows record 5");
         let fault = refused([first.clone(), second.clone(), record(one, 9, b"c")]);
         assert_eq!(fault.cause, SlotFaultCause::AboveLastSequence { last: 8, found: 9 });
         let fault = refused([first.clone(), second.clone(), record(slot(2), 7, b"c")]);
@@ -771,7 +774,7 @@ mod tests {
         assert_eq!(fault.cause, SlotFaultCause::LogChecksum);
         let long = record(one, 7, &[b'c'; 41]);
         let fault = refused([long, Vec::new(), third]);
-        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 7, found: 6 });
+        assert_eq!(fault.cause, SlotFaultCause::WrongOrder { previous: 7, found: 7 });
         let fault = refused([record(one, 3, &[b'c'; 41]), second, Vec::new()]);
         assert_eq!(fault.cause, SlotFaultCause::WrongCount { expected: 3, found: 2 });
     }

@@ -4,12 +4,13 @@
 //! checksum, slot, sequence number and padding. After the last record it checks the number of records and the checksum
 //! of the log. The first fault ends the iteration with a [`SlotFault`], which contains the position.
 //!
-//! Sequence numbers never fall. They repeat if compaction has replaced a group of records by new ones, and in the images
-//! of tiering.
+//! Sequence numbers ascend. They can repeat in the compacted part of the log. There, compaction replaces a group of
+//! records with new records. Each new record gets the last sequence number of the group. Outside of this part, only a
+//! record of the kind `Image` repeats a number.
 
 use std::fmt;
 
-use super::manifest::SlotLog;
+use super::manifest::{LogMark, SlotLog};
 use super::record::{self, RECORD_HEADER_BYTES, Record, RecordKind, RecordReadResult};
 use super::tablespace::{TablespaceVersion, tablespace_file_name};
 use cairn_base::key_slot::SlotId;
@@ -109,6 +110,9 @@ pub struct SlotLogRecords<'a> {
 struct LogCheck<'a> {
     slot: SlotId,
     log: &'a SlotLog,
+    is_summary: bool,
+    /// The place at which the check ends.
+    end: LogMark,
     /// Offset of the next record in the log.
     offset: usize,
     last_sequence: u64,
@@ -129,18 +133,50 @@ impl TablespaceVersion {
         &self,
         slot: SlotId,
         buffer: &mut Vec<u8>,
+        visit: impl FnMut(StoredRecord<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.visit_checked(LogCheck::new(slot, self.slot_log(slot)), buffer, visit)
+    }
+
+    /// Like [`TablespaceVersion::visit_log`], for the records between two marks.
+    pub(super) fn visit_between<E: From<SlotFault>>(
+        &self,
+        slot: SlotId,
+        (start, end): (LogMark, LogMark),
+        buffer: &mut Vec<u8>,
+        visit: impl FnMut(StoredRecord<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (offset, checksum) = (start.bytes as usize, LogChecksum::resume(start.checksum, start.records));
+        let whole = LogCheck::new(slot, self.slot_log(slot));
+        self.visit_checked(LogCheck { end, offset, record_count: start.records, checksum, ..whole }, buffer, visit)
+    }
+
+    /// Like [`TablespaceVersion::visit_log`], for the summary of a slot.
+    pub(super) fn visit_summary<E: From<SlotFault>>(
+        &self,
+        slot: SlotId,
+        summary: &SlotLog,
+        buffer: &mut Vec<u8>,
+        visit: impl FnMut(StoredRecord<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.visit_checked(LogCheck { is_summary: true, ..LogCheck::new(slot, summary) }, buffer, visit)
+    }
+
+    fn visit_checked<E: From<SlotFault>>(
+        &self,
+        mut check: LogCheck<'_>,
+        buffer: &mut Vec<u8>,
         mut visit: impl FnMut(StoredRecord<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut check = LogCheck::new(slot, self.slot_log(slot));
         let mut wanted_bytes = WINDOW_BYTES;
         loop {
             let start = check.offset as u64;
-            let end = check.log.bytes.min(start + wanted_bytes);
-            let mut rest = self.read_range(slot, start..end, buffer)?;
+            let end = check.end.bytes.min(start + wanted_bytes);
+            let mut rest = self.read_range(check.slot, check.log, start..end, buffer)?;
             loop {
                 // If the header is damaged, the check reports that.
                 let record_bytes = record::read_header(rest).map_or(RECORD_HEADER_BYTES, |(_, bytes)| bytes);
-                if record_bytes > rest.len() && end < check.log.bytes {
+                if record_bytes > rest.len() && end < check.end.bytes {
                     wanted_bytes = WINDOW_BYTES.max(record_bytes as u64);
                     break;
                 }
@@ -166,8 +202,19 @@ impl<'a> SlotLogRecords<'a> {
 
 impl<'a> LogCheck<'a> {
     fn new(slot: SlotId, log: &'a SlotLog) -> LogCheck<'a> {
-        let checksum = LogChecksum::default();
-        LogCheck { slot, log, offset: 0, last_sequence: 0, record_count: 0, checksum, is_finished: false }
+        let (offset, last_sequence, record_count, checksum) = Default::default();
+        let end = log.end();
+        LogCheck {
+            slot,
+            log,
+            is_summary: false,
+            end,
+            offset,
+            last_sequence,
+            record_count,
+            checksum,
+            is_finished: false,
+        }
     }
 
     /// Checks the record at the start of `rest`. If `rest` is empty, checks the end of the log.
@@ -203,10 +250,10 @@ impl<'a> LogCheck<'a> {
         let log = self.log;
         if rest.is_empty() {
             self.is_finished = true;
-            if self.record_count != log.records {
-                return Err(SlotFaultCause::WrongCount { expected: log.records, found: self.record_count });
+            if self.record_count != self.end.records {
+                return Err(SlotFaultCause::WrongCount { expected: self.end.records, found: self.record_count });
             }
-            return if std::mem::take(&mut self.checksum).value() == log.checksum {
+            return if std::mem::take(&mut self.checksum).value() == self.end.checksum {
                 Ok(None)
             } else {
                 Err(SlotFaultCause::LogChecksum)
@@ -218,10 +265,15 @@ impl<'a> LogCheck<'a> {
             RecordReadResult::Corrupt(fault) => return Err(SlotFaultCause::Record(fault)),
         };
         let header = record.header;
-        if header.kind != RecordKind::Effect || header.slot != Some(self.slot) {
+        if header.slot != Some(self.slot) {
             return Err(SlotFaultCause::WrongSlot(header.slot));
         }
-        if header.sequence < self.last_sequence.max(1) {
+        if matches!(header.kind, RecordKind::Keys | RecordKind::Part) && !self.is_summary {
+            return Err(SlotFaultCause::Record(record::RecordFault::Invalid));
+        }
+        let in_base = (self.offset as u64) < log.compacted_bytes;
+        let may_repeat = (in_base || header.kind == RecordKind::Image || self.is_summary) && self.last_sequence > 0;
+        if header.sequence < self.last_sequence || header.sequence == self.last_sequence && !may_repeat {
             return Err(SlotFaultCause::WrongOrder { previous: self.last_sequence, found: header.sequence });
         }
         if header.sequence > log.last_sequence {

@@ -259,7 +259,7 @@ impl SlotTailer {
                     }
                 }
                 RecordKind::Sealed => progress.is_sealed = true,
-                RecordKind::Synced => {}
+                RecordKind::Synced | RecordKind::Image | RecordKind::Keys | RecordKind::Part => {}
             }
             if header.parts_after == 0 {
                 self.out_of_order.extend(transaction.drain(..).map(|seen| (seen.header.sequence, seen)));

@@ -72,9 +72,9 @@ pub trait StorageFile: Send + Sync {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Fills `into` with the bytes of the file from offset `at`. Fails if the file has too few bytes.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()>;
-    /// Like `read_at`, for bytes that are not needed again soon. If possible, they bypass the page cache.
-    fn read_uncached(&self, into: &mut [u8], at: u64) -> io::Result<()> {
-        self.read_at(into, at)
+    /// Returns the same file with `O_DIRECT`, if its file system allows this.
+    fn direct_file(&self) -> Option<&File> {
+        None
     }
     /// Returns the whole content.
     fn read_all(&self) -> io::Result<Vec<u8>> {

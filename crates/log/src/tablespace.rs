@@ -27,9 +27,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::RwLock;
 
 use super::compaction::LiveKeyCounter;
+use super::direct_reads::{self, FileRead};
 use super::extents::{Extent, FILE_UNITS_MAX, FreeSpace, UNIT_BYTES};
 use super::live_size::LiveSizes;
-use super::manifest::{self, JournalBounds, Manifest, ManifestError, SlotLog};
+use super::manifest::{self, JournalBounds, Manifest, ManifestError, SlotLog, Summary};
 use super::slot_log_reader::{SlotFault, SlotFaultCause};
 use super::storage::{Storage, StorageFile};
 use cairn_base::key_slot::{LOG_SLOT_COUNT, SlotId};
@@ -93,6 +94,7 @@ static EMPTY_LOG: SlotLog = SlotLog {
     records: 0,
     compacted_bytes: 0,
     restorable_from_ms: 0,
+    summary: None,
 };
 
 impl TablespaceVersion {
@@ -154,17 +156,30 @@ impl TablespaceVersion {
 
     /// Begins to load the logs of slots that will soon be read, unless the system reads ahead.
     pub fn request_logs(&self, slots: impl Iterator<Item = SlotId>) {
+        self.request(slots.map(|slot| (self.slot_log(slot), 0)));
+    }
+
+    /// Like [`TablespaceVersion::request_logs`], for the records that no summary has. With `with_summaries`, also loads these.
+    pub fn request_tails(&self, slots: impl Iterator<Item = SlotId>, with_summaries: bool) {
+        self.request(slots.map(|slot| self.slot_log(slot)).flat_map(|log| {
+            let summary = log.summary.as_ref().filter(|_| with_summaries).map(|summary| (&summary.log, 0));
+            summary.into_iter().chain([(log, log.summarized().bytes)])
+        }));
+    }
+
+    /// Begins to load each log from an offset on.
+    fn request<'l>(&self, logs: impl Iterator<Item = (&'l SlotLog, u64)>) {
         if self.ready_files().all(|open| open.has_read_ahead.load(Ordering::Relaxed)) {
             return;
         }
         let mut parts = Vec::new();
-        for log in slots.map(|slot| self.slot_log(slot)) {
-            let mut rest_units = log.bytes.min(REQUESTED_BYTES_MAX).div_ceil(UNIT_BYTES) as u32;
-            for extent in &log.extents {
-                let units = extent.units.min(rest_units);
-                parts.extend((units > 0).then_some(Extent { units, ..*extent }));
-                rest_units -= units;
-            }
+        for (log, start) in logs.filter(|(log, start)| *start < log.bytes) {
+            let end = log.bytes.min(start + REQUESTED_BYTES_MAX).next_multiple_of(UNIT_BYTES);
+            parts.extend(pieces(log, start - start % UNIT_BYTES..end).map(|(extent, offset, bytes)| Extent {
+                start_units: (offset / UNIT_BYTES) as u32,
+                units: (bytes / UNIT_BYTES) as u32,
+                ..*extent
+            }));
         }
         parts.sort_unstable();
         for adjacent in parts.chunk_by(|one, next| one.file == next.file && one.end_units() == next.start_units) {
@@ -179,7 +194,11 @@ impl TablespaceVersion {
     pub(super) fn positions_bytes(&self) -> u64 {
         // An `Arc` has two counters.
         let log_bytes = size_class(size_of::<(usize, usize, SlotLog)>());
-        let bytes = |(_, log): (_, &SlotLog)| log_bytes + size_class(log.extents.capacity() * size_of::<Extent>());
+        let summary_bytes = size_class(size_of::<(usize, usize, Summary)>());
+        let of_extents = |log: &SlotLog| size_class(log.extents.capacity() * size_of::<Extent>());
+        let bytes = |(_, log): (_, &SlotLog)| {
+            log_bytes + of_extents(log) + log.summary.as_ref().map_or(0, |it| summary_bytes + of_extents(&it.log))
+        };
         self.slot_logs().map(bytes).sum::<usize>() as u64
     }
 
@@ -200,51 +219,60 @@ impl TablespaceVersion {
     /// Reads the whole log of a slot into `buffer`. This is better than a mapping: it is faster per record, the pages
     /// do not count as memory of the process, and disk errors do not raise signals.
     pub fn read_bytes<'a>(&'a self, slot: SlotId, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], SlotFault> {
-        self.read_range(slot, 0..self.slot_log(slot).bytes, buffer)
+        self.read_range(slot, self.slot_log(slot), 0..self.slot_log(slot).bytes, buffer)
     }
 
-    /// Returns the extents with bytes of a range of a log, each with the offset in its file and the length of these bytes.
-    fn pieces(&self, slot: SlotId, range: Range<u64>) -> impl Iterator<Item = (&Extent, u64, u64)> + Clone {
-        let pieces = self.slot_log(slot).extents.iter().scan(0, move |end, extent| {
-            let start = std::mem::replace(end, *end + extent.bytes());
-            let (from, to) = (range.start.max(start), range.end.min(*end));
-            Some((extent, extent.offset_bytes() + from - start, to.saturating_sub(from)))
-        });
-        pieces.filter(|(_, _, bytes)| *bytes > 0)
-    }
-
-    /// Returns a part of the log of a slot, and bypasses the page cache. Bytes after the end of the log are zeros.
-    pub fn read_uncached(&self, slot: SlotId, range: Range<u64>) -> Result<Vec<u8>, SlotFault> {
-        let (mut buffer, mut at) = (vec![0; (range.end - range.start) as usize], 0);
-        for (extent, offset, bytes) in self.pieces(slot, range.start..range.end.min(self.slot_log(slot).bytes)) {
-            let (file, into) = (&self.usable_file(slot, *extent)?.file, &mut buffer[at..at + bytes as usize]);
-            file.read_uncached(into, offset).map_err(|error| io_fault(slot, extent, &error))?;
-            at += bytes as usize;
+    /// Returns parts of slot logs, and bypasses the page cache. Bytes after the end of a log are zeros.
+    pub fn read_uncached(&self, ranges: &[(SlotId, Range<u64>)]) -> Vec<Result<Vec<u8>, SlotFault>> {
+        let mut buffers = Vec::from_iter(ranges.iter().map(|(_, range)| vec![0; (range.end - range.start) as usize]));
+        let (mut reads, mut origins, mut faults) = (Vec::with_capacity(ranges.len()), Vec::new(), Vec::new());
+        for (index, ((slot, range), buffer)) in ranges.iter().zip(&mut buffers).enumerate() {
+            let (log, mut rest) = (self.slot_log(*slot), &mut buffer[..]);
+            for (extent, offset, bytes) in pieces(log, range.start..range.end.min(log.bytes)) {
+                let into = rest.split_off_mut(..bytes as usize).expect("the pieces lie within the range");
+                let offsets = (offset..).step_by(direct_reads::READ_BYTES_MAX);
+                for (into, offset) in into.chunks_mut(direct_reads::READ_BYTES_MAX).zip(offsets) {
+                    match self.usable_file(*slot, *extent) {
+                        Ok(open) => {
+                            reads.push(FileRead { file: &*open.file, offset, into });
+                            origins.push((index, extent));
+                        }
+                        Err(fault) => faults.push((index, fault)),
+                    }
+                }
+            }
         }
-        Ok(buffer)
+        for (read, error) in direct_reads::read_all(&mut reads) {
+            let (index, extent) = origins[read];
+            faults.push((index, io_fault(ranges[index].0, extent, &error)));
+        }
+        let mut results = Vec::from_iter(buffers.into_iter().map(Ok));
+        faults.into_iter().for_each(|(index, fault)| results[index] = Err(fault));
+        results
     }
 
     /// Begins to load the page with the end of a log. Otherwise an append would wait for it.
     pub(super) fn request_last_page(&self, slot: SlotId) {
-        let bytes = self.slot_log(slot).bytes;
-        for (extent, offset, bytes) in self.pieces(slot, bytes - bytes % UNIT_BYTES..bytes) {
+        let log = self.slot_log(slot);
+        for (extent, offset, bytes) in pieces(log, log.bytes - log.bytes % UNIT_BYTES..log.bytes) {
             self.usable_file(slot, *extent)
                 .into_iter()
                 .for_each(|open| open.file.request_pages(offset..offset + bytes));
         }
     }
 
-    /// Reads a part of the log of a slot into `buffer`. The range must be within the log.
+    /// Reads a part of the log or the summary of a slot into `buffer`. The range must be within `log`.
     pub(super) fn read_range<'a>(
         &self,
         slot: SlotId,
+        log: &SlotLog,
         range: Range<u64>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<&'a [u8], SlotFault> {
         if range.is_empty() {
             return Ok(&[]);
         }
-        let (used, failed) = (self.pieces(slot, range.clone()), |extent, error| io_fault(slot, extent, &error));
+        let (used, failed) = (pieces(log, range.clone()), |extent, error| io_fault(slot, extent, &error));
         // Checked before the allocation, so that a wrong length allocates no memory.
         for (extent, offset, bytes) in used.clone() {
             let file = self.usable_file(slot, *extent)?;
@@ -265,6 +293,16 @@ impl TablespaceVersion {
         }
         Ok(buffer)
     }
+}
+
+/// Returns the extents with bytes of a range of a log, each with the offset in its file and the length of these bytes.
+fn pieces(log: &SlotLog, range: Range<u64>) -> impl Iterator<Item = (&Extent, u64, u64)> + Clone {
+    let pieces = log.extents.iter().scan(0, move |end, extent| {
+        let start = std::mem::replace(end, *end + extent.bytes());
+        let (from, to) = (range.start.max(start), range.end.min(*end));
+        Some((extent, extent.offset_bytes() + from - start, to.saturating_sub(from)))
+    });
+    pieces.filter(|(_, _, bytes)| *bytes > 0)
 }
 
 fn io_fault(slot: SlotId, extent: &Extent, error: &io::Error) -> SlotFault {
@@ -374,7 +412,7 @@ impl Tablespace {
                 space.add_file(*number, written_units);
             }
         }
-        for extent in manifest.slots.iter().flat_map(|(_, log)| &log.extents) {
+        for extent in manifest.slots.iter().flat_map(|(_, log)| log.all_extents()) {
             if let Some(TablespaceFileState::Ready(_)) = files.get(&extent.file) {
                 space.mark_used(*extent);
             }
@@ -417,7 +455,7 @@ impl Tablespace {
             space.records += log.records;
             space.log_bytes += log.bytes;
             space.compacted_bytes += log.compacted_bytes;
-            space.extent_bytes += log.capacity_bytes();
+            space.extent_bytes += log.all_extents().map(|extent| extent.bytes()).sum::<u64>();
             space.live_bytes += key_counter.map_or(log.bytes, |counter| self.live_sizes.estimate(slot, log, counter));
         }
         for state in version.files.values() {
@@ -522,7 +560,7 @@ pub(super) fn file_header(number: u32) -> [u8; HEADER_BYTES] {
 
 /// Opens the files that the manifest names.
 fn open_files(storage: &dyn Storage, manifest: &Manifest) -> TablespaceFiles {
-    let extents = manifest.slots.iter().flat_map(|(_, log)| &log.extents);
+    let extents = manifest.slots.iter().flat_map(|(_, log)| log.all_extents());
     let named: BTreeSet<u32> = extents.map(|extent| extent.file).collect();
     named.into_iter().map(|number| (number, open_file(storage, number))).collect()
 }

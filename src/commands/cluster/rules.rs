@@ -13,7 +13,9 @@ use crate::commands::catalog::change_catalog;
 use crate::commands::generic::with_database;
 use crate::engine::CommandKeyspace;
 use crate::engine::command_keyspace::ExpiryTime;
+use crate::engine::memory::cooling::REQUEST_DIVISOR;
 use crate::engine::propagation::effect::Effect;
+use crate::execution::Refusal;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::add_replica_command;
 use crate::execution::rebuild_commands::rebuild_effect;
@@ -29,6 +31,7 @@ const READABLE: &str = "the value was readable under the same lock";
 struct KeyMove {
     key: Vec<u8>,
     to: SlotId,
+    cold_bytes: u64,
 }
 
 /// CLUSTER RULES: the database, the prefix and the slot of each rule.
@@ -98,9 +101,11 @@ fn change_rules(cx: &mut Cx<'_>, args: &[&[u8]], changed: &Rule, rules: Vec<Rule
     let is_whole =
         |slot| topology.as_ref().is_none_or(|it| it.has_whole_slot(slot) && !it.moving.leaving.contains(slot));
     let mut sources = Vec::new();
+    // A value that moves stays in memory until the next checkpoint.
+    let mut cold_room_bytes = if is_decided(cx) { u64::MAX } else { cx.config().maxmemory / REQUEST_DIVISOR };
     for from in slots {
         let moves = find_moves(&mut cx.keyspace, from, changed, &rules)?;
-        if let Some(KeyMove { key, to }) = moves.iter().find(|one| !is_whole(from) || !is_whole(one.to)) {
+        if let Some(KeyMove { key, to, .. }) = moves.iter().find(|one| !is_whole(from) || !is_whole(one.to)) {
             return Err(error(format!(
                 "The key \"{}\" would move from slot {} to slot {}. This shard must own both, and neither may be moving",
                 key.escape_ascii(),
@@ -108,6 +113,8 @@ fn change_rules(cx: &mut Cx<'_>, args: &[&[u8]], changed: &Rule, rules: Vec<Rule
                 to.number()
             )));
         }
+        let cold_bytes = moves.iter().map(|one| one.cold_bytes).sum();
+        cold_room_bytes = cold_room_bytes.checked_sub(cold_bytes).ok_or(Refusal::OutOfMemory)?;
         sources.extend(moves.first().map(|_| from));
     }
     change_catalog(cx, |catalog| {
@@ -139,7 +146,8 @@ fn find_moves(
             let to = entry.key().starts_with(&changed.prefix).then(|| rules.placement(changed.db).slot(entry.key()));
             if let Some(to) = to.filter(|to| *to != from) {
                 loaded = loaded.and(shared.with_value(from, entry, |_| ()));
-                moves.push(KeyMove { key: entry.key().to_vec(), to });
+                let cold_bytes = entry.position().map_or(0, |position| position.bytes());
+                moves.push(KeyMove { key: entry.key().to_vec(), to, cold_bytes });
             }
         });
     }
@@ -150,7 +158,7 @@ fn find_moves(
 fn move_keys(keyspace: &mut CommandKeyspace<'_>, from: SlotId, moves: &[KeyMove]) {
     let expiry_time = std::mem::replace(&mut keyspace.expiry_time, ExpiryTime::Import);
     let (events, db) = (std::mem::take(&mut keyspace.notifications.enabled_events), keyspace.db);
-    for KeyMove { key, to } in moves {
+    for KeyMove { key, to, .. } in moves {
         keyspace.fixed_slot = Some(from);
         let entry = keyspace.take(key).ok().flatten().expect(READABLE);
         keyspace.add_log_effect(from, db, &[b"DEL", key]);

@@ -53,6 +53,12 @@ impl<'a> SortPattern<'a> {
         placement.slot_of_prefix(before) == Some(placement.slot(key))
     }
 
+    /// Returns the key that the pattern reads for an item.
+    fn key_for(&self, item: &SortItem) -> Option<Vec<u8>> {
+        let SortPattern::Key { before, after, .. } = self else { return None };
+        Some([before, &item.text[..], after].concat())
+    }
+
     /// Like `look_up`, and adds the size of the value to `copied_bytes`. Many items can find the same large value, so
     /// the copies count for the limit of the reply.
     fn copy_value(
@@ -312,6 +318,9 @@ fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResu
     let mut request = SortRequest::parse(cx, args, may_store)?;
     let mut items = read_items(cx, args[1], &mut request)?;
     if !request.unsorted {
+        if cx.awaits_values(request.by_pattern.iter().flat_map(|by| items.iter().filter_map(|item| by.key_for(item)))) {
+            return Ok(());
+        }
         set_weights(cx, &mut items, &request)?;
         let collation = if request.store.is_some() { Collation::Bytes } else { Collation::CString };
         sort_items(&mut items, collation, request.descending);
@@ -321,6 +330,9 @@ fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResu
     }
     let mut copied_bytes = items.len() * request.get_patterns.len() * size_of::<Option<Vec<u8>>>();
     cx.reply.check_room(copied_bytes)?;
+    if cx.awaits_values(request.get_patterns.iter().flat_map(|get| items.iter().filter_map(|item| get.key_for(item)))) {
+        return Ok(());
+    }
     let mut results: Vec<Option<Vec<u8>>> = Vec::with_capacity(items.len() * request.get_patterns.len().max(1));
     for item in items {
         if request.get_patterns.is_empty() {

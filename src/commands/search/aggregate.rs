@@ -11,7 +11,7 @@ use super::cursor::{self, CursorOptions};
 use super::hits::{REPLY_TOO_LARGE, write_head, write_tail, write_warnings};
 use super::hybrid;
 use super::matches::Stop;
-use super::scan::{Extent, Scan, WORKER_BYTES_MAX};
+use super::scan::{Extent, ReadAhead, Scan, WORKER_BYTES_MAX};
 use super::selection::{Arguments, Selection, Settings};
 use super::task::Answer;
 use crate::base::clock::{self, RawTicks};
@@ -179,7 +179,11 @@ impl<'a> AggregateRequest<'a> {
             self.pipeline.sources().iter().map(load).collect::<Result<Vec<_>, Stop>>()
         };
         let extent = if self.pipeline.sources().contains(&Source::Whole) { Extent::Whole } else { Extent::Fields };
-        let mut load = |hit: &Hit<'_>| scan.read_document(hit, access, extent, cells)?;
+        let mut read_ahead = ReadAhead::new(matches.iter().map(|found| found.hit()));
+        let mut load = |hit: &Hit<'_>| {
+            read_ahead.before(scan, hit, access)?;
+            scan.read_document(hit, access, extent, cells)?
+        };
         scan.unless_late(aggregation.add_matches(&matches, &mut load, scan.must_stop))?;
         if self.pipeline.sources().is_empty() {
             let touched = aggregation.kept_documents().try_for_each(|(id, slot)| {

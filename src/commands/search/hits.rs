@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::content::{Document, Mark, number_text, write_fields};
 use super::matches::Stop;
 use super::request::{Content, Request, Sort};
-use super::scan::{Extent, Scan};
+use super::scan::{Extent, ReadAhead, Scan};
 use crate::commands::REPLY_BYTES_MAX;
 use crate::engine::search::SlotAccess;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -140,7 +140,9 @@ fn collect(
     if !ranking.hits.is_empty() {
         scan.extend_if_late()?;
     }
-    for (hit, sort_key) in ranking.hits.iter().skip(offset).take(count) {
+    let hits = ranking.hits.iter().skip(offset).take(count);
+    let mut read_ahead = ReadAhead::new(hits.clone().map(|(hit, _)| *hit));
+    for (hit, sort_key) in hits {
         let (hit, start) =
             (Hit { sort_value: sort_key.as_deref().map_or(hit.sort_value, SortValue::Text), ..*hit }, out.len());
         let explain = || scan.snapshot.explain_score(&scan.query, request.selection.scorer(), hit.id, scan.must_stop);
@@ -152,7 +154,8 @@ fn collect(
             write_hit(&mut out, scan, request, (&hit, lines.as_deref()), document, marker.as_ref())
         };
         let written = match request.shows_values() {
-            true => scan.read_document(&hit, access, extent, |document| write(Some(document))),
+            true => (read_ahead.before(scan, &hit, access))
+                .and_then(|()| scan.read_document(&hit, access, extent, |document| write(Some(document)))),
             false => scan.touch(hit.slot, hit.key, access).map(|()| write(None)),
         };
         if scan.unless_late(written.and_then(|outcome| Ok(outcome?)))?.is_none() {
@@ -227,25 +230,27 @@ fn sort_by_values_of_keys(
     is_descending: bool,
     access: &mut SlotAccess<'_, '_>,
 ) -> Result<(), Stop> {
-    let mut bytes = 0;
-    for at in 0..ranking.hits.len() {
-        let (hit, sort_key) = &mut ranking.hits[at];
+    let (mut bytes, mut read_ahead) = (0, ReadAhead::new(ranking.hits.iter().map(|(hit, _)| *hit)));
+    let mut sort_keys = Vec::new();
+    for (hit, _) in &ranking.hits {
         scan.extend_if_late()?;
-        let read = || scan.read_document(hit, access, Extent::Fields, |document| document.first(identifier)?);
-        let is_wanted = at < LATE_SORTED_KEYS || !scan.is_partial();
-        *sort_key = match is_wanted.then(read).map(|value| scan.unless_late(value)).transpose()?.flatten() {
-            None => {
-                ranking.total = at;
-                ranking.hits.truncate(at);
-                break;
-            }
-            Some(value) => value,
+        let read = || {
+            read_ahead.before(scan, hit, access)?;
+            scan.read_document(hit, access, Extent::Fields, |document| document.first(identifier)?)
+        };
+        let is_wanted = sort_keys.len() < LATE_SORTED_KEYS || !scan.is_partial();
+        let Some(sort_key) = is_wanted.then(read).map(|value| scan.unless_late(value)).transpose()?.flatten() else {
+            ranking.total = sort_keys.len();
+            break;
         };
         bytes += sort_key.as_ref().map_or(0, Vec::len);
         if bytes > REPLY_BYTES_MAX {
             return Err(ReplyError::new("ERR the values to sort are too large. Make the field SORTABLE").into());
         }
+        sort_keys.push(sort_key);
     }
+    ranking.hits.truncate(sort_keys.len());
+    ranking.hits.iter_mut().zip(sort_keys).for_each(|((_, place), sort_key)| *place = sort_key);
     ranking.hits.sort_unstable_by(|(one, one_key), (other, other_key)| {
         let ascending = one_key.cmp(other_key).then(one.key.cmp(other.key));
         one_key.is_none().cmp(&other_key.is_none()).then(if is_descending { ascending.reverse() } else { ascending })

@@ -9,6 +9,7 @@ use super::matches::Stop;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
+use crate::engine::cold_reads::ColdBatch;
 use crate::engine::search::SlotAccess;
 use crate::engine::search::query_memory::QueryMemory;
 use crate::store::access_clock::AccessClock;
@@ -101,12 +102,40 @@ impl<'a> QueryInstant<'a> {
         let hash = self.engine.keyspace.hasher().hash(key);
         Ok(access.with_slot(id, |slot| {
             let at = slot.db_or_empty(db).find(hash, key);
-            let (result, key_use) = read(at.map(|at| slot.db_or_empty(db).entry(at)));
+            let entry = at.map(|at| slot.db_or_empty(db).entry(at));
+            slot.tiers().into_iter().for_each(|tiers| tiers.note_use(hash));
+            let (result, key_use) = read(entry);
             if let (Some(at), Some(clock), Use::Counts) = (at, self.access_clock, key_use) {
                 slot.db_mut(db).update_lru(at, |entry| self.engine.clock_after_query(clock, entry));
             }
             result
         })?)
+    }
+
+    /// Brings the first cold values of these keys into memory, and holds no slot while it waits for the disk. A
+    /// worker stops instead, so that the query begins again in a pool.
+    pub fn load_values<'k>(
+        &self,
+        access: &mut SlotAccess<'_, '_>,
+        keys: impl Iterator<Item = (SlotId, DbIndex, &'k [u8])>,
+    ) -> Result<(), Stop> {
+        let mut batch = ColdBatch::default();
+        for (id, db, key) in keys {
+            access.with_slot(id, |slot| batch.add_key(self.engine, id, slot, db, key))?;
+            if batch.is_full() {
+                break;
+            }
+        }
+        if !batch.is_empty() && matches!(access, SlotAccess::Until(..)) {
+            return Err(Stop::Interrupted);
+        }
+        self.memory.ignore(|| batch.load(self.engine));
+        Ok(())
+    }
+
+    /// Returns true if [`QueryInstant::load_values`] may be called.
+    pub fn loads_values(&self, access: &SlotAccess<'_, '_>) -> bool {
+        self.engine.keyspace.has_tiers() && !matches!(access, SlotAccess::Command(_))
     }
 
     /// Like [`QueryInstant::with_key`], with the value. Fails if the value is unreadable.
@@ -116,6 +145,9 @@ impl<'a> QueryInstant<'a> {
         key: (SlotId, DbIndex, &[u8]),
         read: impl FnOnce(Option<EntryRef<'_>>) -> (R, Use),
     ) -> Result<R, Stop> {
+        if self.loads_values(access) {
+            self.load_values(access, [key].into_iter())?;
+        }
         let read = |present: Option<StoredEntry<'_>>| match present {
             Some(entry) => self.engine.keyspace.with_value(key.0, entry, |entry| read(Some(entry))),
             None => Ok(read(None)),

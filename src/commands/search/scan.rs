@@ -3,6 +3,7 @@
 //! The search reads the snapshot without locks. Then the slot of a hit is locked to read its key. The snapshot and the
 //! values are those of one instant (`instant.rs`).
 
+use std::iter::Peekable;
 use std::sync::Arc;
 
 use cairn_search::{
@@ -271,6 +272,27 @@ impl Scan<'_> {
         let copy_or_read = |document: Document<'_>| document.cheap_copy().ok_or_else(|| read(document));
         let found = self.read_locked(hit, access, (extent, Use::Counts), copy_or_read)?;
         Ok(found.map_or_else(|result| result, |copy| read(Document::of_copy(&copy))))
+    }
+}
+
+/// Loads the cold values of the hits that a query reads next, many at a time.
+pub(super) struct ReadAhead<I: Iterator>(Peekable<I>);
+
+impl<'h, I: Iterator<Item = Hit<'h>>> ReadAhead<I> {
+    /// Number of hits that one step looks at.
+    const STEP_HITS: usize = 64;
+
+    pub fn new(hits: I) -> ReadAhead<I> {
+        ReadAhead(hits.peekable())
+    }
+
+    /// Must be called before the value of each hit is read. Does nothing if the query reads its hits in another order.
+    pub fn before(&mut self, scan: &Scan<'_>, hit: &Hit<'_>, access: &mut SlotAccess<'_, '_>) -> Result<(), Stop> {
+        if scan.instant.loads_values(access) && self.0.peek().is_some_and(|next| next.id == hit.id) {
+            let keys = self.0.by_ref().take(Self::STEP_HITS).map(|hit| (slot_id(hit.slot), INDEXED_DB, hit.key));
+            scan.instant.load_values(access, keys)?;
+        }
+        Ok(())
     }
 }
 

@@ -83,11 +83,15 @@ impl CommandKeyspace<'_> {
     /// Replaces the keys of a locked slot by `dbs`, and propagates nothing.
     pub fn replace_slot(&mut self, id: SlotId, dbs: Vec<(DbIndex, Db)>) {
         let (keyspace, slot) = (self.shared_keyspace, self.slots.slot_for_change(id));
+        let images = slot.unchanged_images();
         drop(slot.take_all_dbs());
         for (index, db) in dbs {
             slot.put_db(index, db);
             keyspace.update_earliest_expiry(slot.db_or_empty(index).earliest_expiry_ms());
         }
+        // The values of many slots may not fit into the memory.
+        slot.add_images(u64::MAX, images);
+        slot.cool_all();
     }
 
     /// Visits about `limit` entries of a slot, starting at hash position `cursor`. Includes expired entries. Returns

@@ -45,6 +45,8 @@ pub enum Rerun {
     Elsewhere,
     /// A transaction across shards holds a slot, and the session has a ticket.
     Held,
+    /// The command needs cold values, and the session has planned to read them.
+    ColdValues,
 }
 
 pub struct LockedSlots<'a> {

@@ -6,12 +6,14 @@
 //! 0 ........ a third: a checkpoint starts ........ three quarters: writes wait ........ all
 //! ```
 //! Keys are evicted only if neither cooling nor a checkpoint can free the memory.
+//!
+//! The data always fills its limit. So if the process nears the limit of its container, a part of `maxmemory` is *withheld*.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::eviction::counted_bytes;
-use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::base::{clock, process};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::persistence_state::restriction;
@@ -26,6 +28,9 @@ const STUCK_MS: u64 = 1000;
 const SPARE_BYTES: u64 = 128 << 10;
 /// A request may load this part of `maxmemory`. A run frees at most as much.
 pub const REQUEST_DIVISOR: u64 = 4;
+/// The page cache and sudden allocations need this part of the container.
+const RESERVE_DIVISOR: u64 = 8;
+const WITHHELD_DIVISOR: u64 = 2;
 
 /// The state that all threads share.
 #[derive(Default)]
@@ -35,6 +40,23 @@ pub struct CoolingState {
     /// The memory of the changed values after the last checkpoint.
     left_bytes: AtomicU64,
     stuck_until_ms: AtomicU64,
+    withheld_bytes: AtomicU64,
+}
+
+/// Returns the memory above which values are cooled. Without tiering, this is `maxmemory`.
+pub(super) fn limit_bytes(engine: &Engine, config: &Config) -> u64 {
+    config.maxmemory.saturating_sub(engine.memory.cooling.withheld_bytes.load(Ordering::Relaxed))
+}
+
+/// Withholds the memory that buffers, jobs and fragmentation need beyond their room in the container. Call this regularly.
+pub fn follow_resident_memory(engine: &Engine, config: &Config) {
+    if engine.keyspace.has_tiers() {
+        let overhead_bytes = process::resident_memory().anonymous_bytes.saturating_sub(counted_bytes(engine));
+        let container_bytes = engine.memory.budget.process_bytes_max();
+        let room_bytes = (container_bytes - container_bytes / RESERVE_DIVISOR).saturating_sub(overhead_bytes);
+        let withheld_bytes = config.maxmemory.saturating_sub(room_bytes).min(config.maxmemory / WITHHELD_DIVISOR);
+        engine.memory.cooling.withheld_bytes.store(withheld_bytes, Ordering::Relaxed);
+    }
 }
 
 /// How much the changed values need a checkpoint.
@@ -55,7 +77,8 @@ impl ImageNeed {
 
     fn at(engine: &Engine, config: &Config, tiers: &Tiers, used_bytes: u64) -> ImageNeed {
         let usage = tiers.usage();
-        let room_bytes = (usage.changed_bytes + usage.clean_bytes + config.maxmemory).saturating_sub(used_bytes);
+        let room_bytes =
+            (usage.changed_bytes + usage.clean_bytes + limit_bytes(engine, config)).saturating_sub(used_bytes);
         let wait_bytes = (room_bytes / 4 * 3).max(config.maxmemory / WAIT_DIVISOR).max(1);
         let percent = (usage.changed_bytes.saturating_mul(100) / wait_bytes).min(100);
         // The last checkpoint has left out the values that clients keep editing.
@@ -114,7 +137,7 @@ impl Cooler {
         let mut used_bytes = counted_bytes(engine);
         if config.tiering_eager {
             self.cool(engine, tiers, Cooling::All, u64::MAX);
-        } else if let Some(excess @ 1..) = used_bytes.checked_sub(config.maxmemory) {
+        } else if let Some(excess @ 1..) = used_bytes.checked_sub(limit_bytes(engine, config)) {
             self.cool(engine, tiers, Cooling::Idle, excess.min(config.maxmemory / REQUEST_DIVISOR) + SPARE_BYTES);
             used_bytes = counted_bytes(engine);
         }

@@ -20,7 +20,7 @@ pub(in crate::engine) use self::headroom::Headroom;
 pub(in crate::engine) use self::hit_density::HitDensity;
 use self::sampler::Sampler;
 pub use self::slot_weights::SharedSlotWeights;
-use super::cooling::{Cooler, freeable_bytes};
+use super::cooling::{self, Cooler, freeable_bytes};
 use super::expiry;
 use crate::base::clock::{self, Ticks};
 use crate::base::memory;
@@ -189,7 +189,7 @@ impl Evictor {
         let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current().is_some();
         let used_bytes = if ignores_limit && !config.tiering { config.maxmemory } else { counted_bytes(engine) };
         let mut excess = if can_cool || ignores_limit { 0 } else { used_bytes.saturating_sub(config.maxmemory) };
-        self.free_bytes = config.maxmemory.saturating_sub(used_bytes);
+        self.free_bytes = cooling::limit_bytes(engine, config).saturating_sub(used_bytes);
         let mut limit = Limit::Memory;
         if config.tiering && config.tiering_max_bytes > 0 && excess == 0 && !ignores_limit {
             let data_bytes = Limit::Data.used_bytes(engine);

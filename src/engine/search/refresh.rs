@@ -15,7 +15,9 @@ use super::{Host, Indexes, LiveIndex, SlotAccess, SlotBusy};
 use crate::base::key_slot::SlotId;
 use crate::base::{clock, memory};
 use crate::engine::Engine;
+use crate::engine::cold_reads::ColdBatch;
 use crate::store::entry_table::CURSOR_END;
+use crate::store::indexer::INDEXED_DB;
 use crate::store::{DbRef, StoredEntry};
 
 /// A step ends after this many keys.
@@ -241,10 +243,27 @@ impl<'a> Pass<'a> {
             if self.readers.iter().all(|reader| reader.group.bits & Group::of(id).bits == 0) {
                 break;
             }
+            if self.engine.keyspace.has_tiers() && matches!(access, SlotAccess::Waiting(_)) {
+                access.read(id, |db| self.next_cold_values(step, db))?.load(self.engine);
+            }
             access.read(id, |db| self.read_keys(step, db))?;
             self.end_step(step);
         }
         Ok(())
+    }
+
+    /// Returns the cold values that the next step will probably read.
+    fn next_cold_values(&self, step: &Step, db: DbRef<'_>) -> ColdBatch {
+        let (mut batch, mut cursor, mut key_count) = (ColdBatch::default(), step.cursor, 0);
+        while cursor < CURSOR_END && key_count < KEYS_PER_LOCK && !batch.is_full() && !db.is_empty() {
+            cursor = db.scan(cursor as u32, self.engine.keyspace.hasher(), |entry| {
+                key_count += 1;
+                if self.readers.iter().any(|reader| reader.live.definition().has_prefix_of(entry.key())) {
+                    batch.add(self.engine, step.id, INDEXED_DB, entry);
+                }
+            });
+        }
+        batch
     }
 
     /// Reads some keys of a locked slot, and moves the cursor behind them.

@@ -19,9 +19,9 @@
 use std::sync::Arc;
 
 use super::checks::{check_part, copied_bytes, require_primary};
-use super::part::Part;
+use super::part::{Part, StepKind};
 use super::records;
-use super::steps::run_steps;
+use super::steps::{command_of, run_steps};
 use crate::base::clock;
 use crate::base::number::parse_u64;
 use crate::cluster::transactions::TransactionId;
@@ -32,11 +32,12 @@ use crate::engine::clients::session::BlockedOn;
 use crate::engine::cluster::holds::Ticket;
 use crate::engine::cluster::safe_wait::SafeWait;
 use crate::engine::command_keyspace::{KnownKeys, Rerun};
-use crate::engine::{Engine, Session};
+use crate::engine::{Engine, Session, Worker};
+use crate::execution::cold_values::value_keys;
 use crate::execution::replication::unacknowledged;
 use crate::execution::required_slots::RequiredSlots;
 use crate::execution::spec::REMOVES;
-use crate::execution::{CommandResult, Cx, effects};
+use crate::execution::{CommandLookup, CommandResult, Cx, effects};
 use crate::log::space::Purpose;
 use crate::resp::{Protocol, ReplyError, ReplyWriter, raw_reply};
 use crate::store::DbIndex;
@@ -159,6 +160,34 @@ pub(in crate::execution) fn required_slots(engine: &Engine, session: &Session, a
         // A script that has begun before the hold can still lock any slot.
         Some(slots) if engine.scripting.serial_lock.is_locked() => RequiredSlots::Serial(slots.listed().into()),
         Some(slots) => RequiredSlots::Several(slots.listed().into(), KnownKeys::default()),
+    }
+}
+
+/// Calls `visit` with the keys whose values a message with the flag `USES_HOLD` reads, now or at its commit.
+pub(in crate::execution) fn visit_value_keys(
+    worker: &Worker,
+    lookup: &CommandLookup,
+    args: &[&[u8]],
+    mut visit: impl FnMut((DbIndex, &[u8])),
+) {
+    let record;
+    let bytes = match args[2..] {
+        [b"LOOK" | b"CONFIRM" | b"APPLY" | b"PREPARE", part, ..] => Some(part),
+        [b"COMMIT", id, ..] => {
+            record = parse_u64(id).and_then(|id| record_of(&worker.engine, id));
+            record.as_ref().filter(|it| it.head.stage == Stage::Prepared).map(|it| it.body())
+        }
+        _ => None,
+    };
+    for step in bytes.and_then(Part::decode).iter().flat_map(|part| &part.steps) {
+        match (step.kind, command_of(lookup, step)) {
+            _ if step.db >= worker.engine.keyspace.database_count() => {}
+            (StepKind::Run | StepKind::Derived, Ok(Some(command))) => {
+                value_keys(&worker.engine.keyspace, command, step.db, &step.words).for_each(&mut visit);
+            }
+            (StepKind::State | StepKind::Value | StepKind::Outline, _) => visit((step.db, step.words[0])),
+            _ => {}
+        }
     }
 }
 

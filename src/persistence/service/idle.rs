@@ -27,12 +27,14 @@ impl PersistenceService {
 
     fn has_periodic_work(&self) -> bool {
         let is_saving = self.engine.persistence.is_running(JobKind::Save);
+        let has_summary_work = self.log.lock().as_ref().is_some_and(|log| log.has_summary_work());
         let state = self.state.lock();
         let status = &state.log_status;
         let has_long_journal = status.checkpoint_due_bytes > SILENT_START_BYTES;
         let writes_end_ms = if has_long_journal { state.activity.ends_ms() } else { state.activity.heavy_until_ms() };
         let ends_ms = [writes_end_ms, state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
         is_saving
+            || has_summary_work
             || state.log_retry_at_ms.is_some()
             || state.waiting_base_ms.is_some()
             || status.stop_reason.is_some()

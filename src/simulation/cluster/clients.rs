@@ -168,8 +168,9 @@ impl World {
             let mut cursor = 0;
             while cursor < CURSOR_END {
                 cursor = db.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
-                    let entry = entry.load().expect("a value in memory");
-                    let marks = if entry.is_string() { marks_in(entry.value()) } else { Vec::new() };
+                    let marks =
+                        engine.keyspace.with_value(slot, entry, |it| it.is_string().then(|| marks_in(it.value())));
+                    let marks = marks.expect("a readable value").unwrap_or_default();
                     keys.push((String::from_utf8_lossy(entry.key()).into_owned(), marks));
                 });
             }

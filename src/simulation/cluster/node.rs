@@ -142,6 +142,7 @@ impl Node {
         });
         if self.tick_count.is_multiple_of(SYNC_TICKS) {
             self.server.sync_log();
+            self.server.cool_values();
         }
     }
 

@@ -3,9 +3,9 @@
 //! Its encoding bits are [`COLD`]. Its value is one word: the position, and above it the encoding bits that the value
 //! had. If the type is in the value, the number of the type comes before this word.
 
-use super::{ENCODING_MASK, ENCODING_SHIFT, Entry, EntryRef, TYPE_IN_VALUE, TYPE_MASK};
+use super::{ENCODING_MASK, ENCODING_SHIFT, Entry, EntryRef, TYPE_IN_VALUE, type_code};
 use crate::store::collection::Encoding;
-use crate::store::tiers::Position;
+use crate::store::tiers::{ColdKey, Position};
 
 /// No string and no collection has these encoding bits.
 const COLD: u8 = ENCODING_MASK;
@@ -14,6 +14,10 @@ impl EntryRef<'_> {
     #[inline(always)]
     pub(in crate::store) fn is_cold(self) -> bool {
         self.meta() >= COLD
+    }
+
+    pub(in crate::store) fn encoding_bits(self) -> u8 {
+        self.meta() >> ENCODING_SHIFT
     }
 
     fn cold_word(self) -> u64 {
@@ -44,12 +48,10 @@ fn word_of(position: Position, encoding_bits: u8) -> [u8; 8] {
 }
 
 impl Entry {
-    /// Returns the cold form of an entry.
-    pub(in crate::store) fn new_cold(warm: EntryRef<'_>, position: Position) -> Entry {
-        let (code, mut value) = (warm.meta() & TYPE_MASK, [warm.value_type() as u8; 9]);
-        value[1..].copy_from_slice(&word_of(position, warm.meta() >> ENCODING_SHIFT));
-        let value = &value[usize::from(code != TYPE_IN_VALUE)..];
-        Entry::build(warm.key(), code | COLD, value, warm.expiry_ms(), warm.lru())
+    pub(in crate::store) fn new_cold(cold: ColdKey<'_>, lru: u32) -> Entry {
+        let (code, mut value) = (type_code(cold.value_type), [cold.value_type as u8; 9]);
+        value[1..].copy_from_slice(&word_of(cold.position, cold.encoding_bits));
+        Entry::build(cold.key, code | COLD, &value[usize::from(code != TYPE_IN_VALUE)..], cold.expiry_ms, lru)
     }
 
     pub(in crate::store) fn set_position(&mut self, position: Position) {

@@ -110,6 +110,10 @@ impl<'k> SlotGuard<'k> {
         }
     }
 
+    pub(super) fn has_open_swaps(&self) -> bool {
+        self.changed_keys.as_ref().is_some_and(|changes| !changes.open_values.swaps.is_empty())
+    }
+
     /// Must be called if the open changes are undone.
     pub(in crate::store) fn forget_open_swaps(&mut self) {
         self.changed_keys.iter_mut().for_each(|changes| changes.open_values.swaps.clear());

@@ -21,8 +21,8 @@ const WINDOW_BYTES_MAX: u64 = 1 << 20;
 
 /// One version of the slot logs. Its disk space is not reused while it exists.
 pub trait ImageLogs: Send + Sync {
-    /// Returns a part of the log of a slot.
-    fn read(&self, slot: SlotId, range: Range<u64>) -> Result<Vec<u8>, String>;
+    /// Returns parts of slot logs. Reads them at the same time.
+    fn read(&self, ranges: &[(SlotId, Range<u64>)]) -> Vec<Result<Vec<u8>, String>>;
 
     /// Checks that `record` is an intact image of this slot and key, and returns its value.
     fn decode(&self, record: &[u8], value: &ColdValue) -> Result<Entry, String>;
@@ -73,8 +73,8 @@ impl ColdValue {
         Ok(entry)
     }
 
-    fn read(&self) -> Result<Entry, String> {
-        self.decode(&self.logs.read(self.slot, self.range())?)
+    fn logs_address(&self) -> usize {
+        Arc::as_ptr(&self.logs).addr()
     }
 }
 
@@ -96,17 +96,26 @@ impl Tiers {
         UnreadableValue
     }
 
-    /// Reads a value for a request. Waits for the disk.
-    pub fn read(&self, value: &ColdValue) -> Result<LoadedValue, UnreadableValue> {
-        let entry = value.read().map_err(|reason| self.report(value, &reason))?;
-        self.counts.reads.add(1);
-        self.counts.read_nanos.add(clock::ticks().nanos_since(value.began));
-        Ok(LoadedValue { entry, position: value.position(), epoch: value.epoch })
+    /// Reads values for requests, all at the same time. Waits for the disk.
+    pub fn read(&self, values: &[ColdValue]) -> Vec<Result<LoadedValue, UnreadableValue>> {
+        let mut results = Vec::with_capacity(values.len());
+        for values in values.chunk_by(|one, next| one.logs_address() == next.logs_address()) {
+            let records = values[0].logs.read(&Vec::from_iter(values.iter().map(|value| (value.slot, value.range()))));
+            let now = clock::ticks();
+            self.counts.reads.add(values.len() as u64);
+            self.counts.read_nanos.add(values.iter().map(|value| now.nanos_since(value.began)).sum());
+            results.extend(values.iter().zip(records).map(|(value, record)| {
+                let entry = record.and_then(|it| value.decode(&it)).map_err(|reason| self.report(value, &reason))?;
+                Ok(LoadedValue { entry, position: value.position(), epoch: value.epoch })
+            }));
+        }
+        results
     }
 
     /// Like [`Tiers::read`], for a thread that holds the slot.
-    fn read_blocking(&self, value: &ColdValue) -> Result<LoadedValue, UnreadableValue> {
-        self.read(value).inspect(|_| self.counts.blocking_reads.add(1))
+    fn read_blocking(&self, value: ColdValue) -> Result<LoadedValue, UnreadableValue> {
+        self.counts.blocking_reads.add(1);
+        self.read(&[value]).swap_remove(0)
     }
 
     /// Reads many values for a job, with few large reads. Passes them to `visit` in any order, until the first error.
@@ -115,7 +124,7 @@ impl Tiers {
         mut values: &mut [ColdValue],
         mut visit: impl FnMut(&ColdValue, EntryRef<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let log_of = |value: &ColdValue| (value.slot, Arc::as_ptr(&value.logs).addr());
+        let log_of = |value: &ColdValue| (value.slot, value.logs_address());
         values.sort_unstable_by_key(|value| (log_of(value), value.position()));
         while let Some(first) = values.first() {
             let mut window = first.range();
@@ -125,7 +134,8 @@ impl Tiers {
                 (log_of(value) == log_of(first) && is_near).then(|| window.end = window.end.max(end)).is_some()
             };
             let count = 1 + values[1..].iter().take_while(joins).count();
-            let bytes = first.logs.read(first.slot, window.clone()).map_err(|reason| self.report(first, &reason))?;
+            let bytes = first.logs.read(&[(first.slot, window.clone())]).swap_remove(0);
+            let bytes = bytes.map_err(|reason| self.report(first, &reason))?;
             for value in &values[..count] {
                 let Range { start, end } = value.range();
                 let record = &bytes[(start - window.start) as usize..(end - window.start) as usize];
@@ -148,7 +158,7 @@ impl Keyspace {
     ) -> Result<R, UnreadableValue> {
         let Some(tiers) = self.tiers().filter(|_| entry.is_cold()) else { return entry.load().map(read) };
         let value = tiers.cold_value(id, 0, entry).expect("the entry is cold");
-        Ok(read(tiers.read_blocking(&value)?.entry.view()))
+        Ok(read(tiers.read_blocking(value)?.entry.view()))
     }
 }
 
@@ -176,7 +186,7 @@ impl SlotGuard<'_> {
     pub fn warm(&mut self, db: DbIndex, at: EntryPosition) {
         if let Some((tiers, id)) = self.tiers_and_id()
             && let Some(value) = tiers.cold_value(id, db, self.db_or_empty(db).entry(at))
-            && let Ok(loaded) = tiers.read_blocking(&value)
+            && let Ok(loaded) = tiers.read_blocking(value)
         {
             self.install(db, at, loaded);
         }

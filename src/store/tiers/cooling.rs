@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
-use super::Position;
 use super::slot_tier::{Cursor, Resident, Usage};
+use super::{ColdKey, Position};
 use crate::store::keyspace::Change;
 use crate::store::{Entry, RemovedEntry, SlotGuard, lazyfree};
 
@@ -60,7 +60,8 @@ impl SlotGuard<'_> {
         if keyspace.has_observers() && self.db_or_empty(db).entry(at).memory_bytes() > UNOBSERVED_BYTES_MAX {
             keyspace.notify(id, self, &Change::Key { db, hash: key.hash() });
         }
-        let cold = Entry::new_cold(self.db_or_empty(db).entry(at).0, position);
+        let warm = self.db_or_empty(db).entry(at).0;
+        let cold = Entry::new_cold(ColdKey::of(warm, position), warm.lru());
         lazyfree::free_entry(RemovedEntry(self.db_mut(db).exchange(at, cold)));
         let mut tier = tiers.slot(id);
         tier.update(&tiers.usage, cursor, |_| None);

@@ -67,6 +67,27 @@ impl SlotGuard<'_> {
         }
     }
 
+    /// Returns the images of the cold and the clean values. Returns none if databases were swapped under this lock.
+    pub fn unchanged_images(&self) -> Vec<Image> {
+        let Some((tiers, id)) = self.tiers_and_id().filter(|_| !self.has_open_swaps()) else { return Vec::new() };
+        let (hasher, mut images) = (self.keyspace.hasher(), Vec::new());
+        for (index, db) in self.dbs().filter(|(_, db)| !db.is_empty()) {
+            let mut cursor = 0;
+            while cursor < CURSOR_END {
+                cursor = db.scan(cursor as u32, hasher, |entry| {
+                    let image = |position| Image { db: index, key: hasher.fingerprint(entry.key()), position };
+                    images.extend(entry.position().map(image));
+                });
+            }
+        }
+        for (Cursor(db, key), resident) in tiers.slot(id).residents_from(Cursor::default()) {
+            if let Resident::Clean { position, .. } = resident {
+                images.push(Image { db, key, position });
+            }
+        }
+        images
+    }
+
     /// Must be called at the moment that a new base shows.
     pub fn begin_base(&mut self) {
         if let Some((tiers, id)) = self.tiers_and_id() {

@@ -16,6 +16,7 @@
 //! - All state of a slot changes only under the lock of this slot.
 
 mod changes;
+mod cold_key;
 mod cold_value;
 mod cooling;
 mod images;
@@ -27,6 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 pub(super) use self::changes::{OpenValues, Write};
+pub use self::cold_key::ColdKey;
 pub use self::cold_value::{ColdValue, ImageLogs, LoadedValue};
 pub use self::cooling::Cooling;
 pub use self::images::Image;
@@ -103,15 +105,24 @@ impl TierLimits {
 
     /// Returns true if the value can become cold. It cannot if background work or queries need it without its key.
     pub fn accepts(self, entry: EntryRef<'_>) -> bool {
-        use ValueType::*;
-        let has_suitable_type = || match entry.value_type() {
-            String | List | Set | Zset | Array | Json | Bloom | Cuckoo | CountMin | TopK => true,
-            Hash => entry.collection_encoding() != Encoding::PackedAlternative && !is_expiring_hash(entry),
-            Stream => entry.downcast_large::<self::Stream>().producers.is_none(),
-            // A read of a t-digest merges its newest values, and its stored form lacks this state.
-            TDigest | Suggestions | VectorSet | TimeSeries => false,
+        let has_background_work = || match entry.value_type() {
+            ValueType::Hash => entry.collection_encoding() == Encoding::PackedAlternative || is_expiring_hash(entry),
+            ValueType::Stream => entry.downcast_large::<Stream>().producers.is_some(),
+            _ => false,
         };
-        self.is_long_enough(entry) && has_suitable_type() && entry.memory_bytes() <= self.value_bytes_max
+        self.is_long_enough(entry)
+            && can_be_cold(entry.value_type())
+            && !has_background_work()
+            && entry.memory_bytes() <= self.value_bytes_max
+    }
+}
+
+fn can_be_cold(value_type: ValueType) -> bool {
+    use ValueType::*;
+    match value_type {
+        String | List | Set | Zset | Hash | Stream | Array | Json | Bloom | Cuckoo | CountMin | TopK => true,
+        // A read of a t-digest merges its newest values, and its stored form lacks this state.
+        TDigest | Suggestions | VectorSet | TimeSeries => false,
     }
 }
 

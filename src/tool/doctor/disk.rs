@@ -10,6 +10,7 @@ use super::{DoctorArguments, Finding};
 use crate::base::{clock, directory, random};
 use crate::config::Config;
 use crate::config::choices::Choice;
+use crate::log::direct_reads::{self, FileRead};
 use crate::log::disk::{self, Disk};
 use crate::log::storage::Storage;
 use crate::persistence::LOG_DIRECTORY;
@@ -117,7 +118,9 @@ fn measure_reads(dir: &Path) -> io::Result<u64> {
     file.sync()?;
     let read_nanos = |_| {
         let (began, page) = (clock::ticks(), random::below(TEST_MB << 8));
-        file.read_uncached(&mut megabyte[..4096], page * 4096).map(|()| clock::ticks().nanos_since(began))
+        let read = FileRead { file: &*file, offset: page * 4096, into: &mut megabyte[..4096] };
+        let error = direct_reads::read_all(&mut [read]).pop();
+        error.map_or_else(|| Ok(clock::ticks().nanos_since(began)), |(_, error)| Err(error))
     };
     let mut nanos = (0..READ_COUNT).map(read_nanos).collect::<io::Result<Vec<_>>>()?;
     nanos.sort_unstable();

@@ -1,7 +1,7 @@
 //! Checkpoints with tiering. The server then keeps many values only in the slot logs, and needs their positions.
 //!
 //! An *image* is a record with the whole value of one key. After the new records of a slot, a checkpoint appends the
-//! images of the values that have changed. They repeat the last sequence number, because they change nothing. Like any
+//! images of the values that have changed. They have the kind `Image`, and repeat the last sequence number. Like any
 //! other record, an image supersedes the earlier records of its key. So a value that was written whole is stored once.
 //!
 //! Compaction takes each base from the live data set, as for a large slot.
@@ -9,21 +9,26 @@
 use std::io;
 use std::sync::Arc;
 
-use super::{NoPacer, Pacer};
+use super::{Checkpointer, NoPacer, Pacer, REQUESTED_SLOTS};
 use crate::compaction::{EffectClass, EffectClassifier};
 use crate::manifest::{JournalBounds, SlotLog};
 use crate::record::{self, EncodedEffect};
 use crate::slot_log_batch::SlotLogBatch;
 use crate::slot_log_reader::raw_records;
+use crate::summary::Summarizer;
 use crate::tablespace::{Tablespace, TablespaceVersion};
 use cairn_base::hash::Fingerprint;
-use cairn_base::key_slot::SlotId;
+use cairn_base::key_slot::{SLOT_COUNT, SlotId};
 
 /// A log is compacted when it has between 150 and 213 percent of its live bytes, depending on its slot. With one
 /// threshold, all slots would be due in the same checkpoint.
 const DUE_PERCENT_MIN: u64 = 150;
 const DUE_PERCENT_STEPS: u64 = 64;
 const SLACK_BYTES: u64 = 4096;
+/// A summary is extended when this many bytes follow its mark. Each extension writes a page or two.
+const SUMMARY_DUE_BYTES: u64 = 32 << 10;
+/// A log gets no summary unless images are at least this part of it.
+const IMAGE_DIVISOR: u64 = 4;
 
 /// The values of the live data set that need images.
 pub trait TieredSlots: Send + Sync {
@@ -37,6 +42,19 @@ pub trait TieredSlots: Send + Sync {
 
     /// Returns the key of an effect that has the form of an image.
     fn key_of_image(&self, effect: EncodedEffect<'_>) -> Option<Fingerprint>;
+
+    /// If the effect is the image of a value that can be cold, appends its key for a summary and returns true. `offset` is the
+    /// position of its record.
+    fn describe_image(&self, effect: EncodedEffect<'_>, offset: u64, out: &mut Vec<u8>) -> bool;
+
+    /// Returns the length of the images to which the keys of a slot point.
+    fn image_bytes(&self, slot: SlotId) -> u64;
+
+    /// Returns true while writes wait for the end of this checkpoint.
+    fn do_writes_wait(&self) -> bool;
+
+    /// Returns true in tests that want each value to be cold, and each record in a summary.
+    fn is_eager(&self) -> bool;
 
     /// Is called after each publication, with the slots that have new images or a new log.
     fn on_publication(&self, version: Arc<TablespaceVersion>, slots: Vec<SlotImages>, pacer: &mut dyn Pacer);
@@ -177,4 +195,39 @@ pub fn append_images(
     }
     let bounds = batch.journal_bounds().clone();
     publish(&mut batch, bounds, Some(tiered), slots, &mut NoPacer)
+}
+
+impl Checkpointer {
+    /// Extends the summaries that are due, and reads about `bytes_max` for that. Returns true if some may be left.
+    pub fn summarize(&mut self, bytes_max: u64, pacer: &mut dyn Pacer) -> io::Result<bool> {
+        let Some(tiered) = self.rules.tiered_slots.as_deref() else { return Ok(false) };
+        let mut batch = self.tablespace.start_batch();
+        let (version, due_bytes) =
+            (batch.base_version().clone(), if tiered.is_eager() { 1 } else { SUMMARY_DUE_BYTES });
+        let is_due = |slot: &SlotId| {
+            let log = version.slot_log(*slot);
+            log.bytes - log.summarized().bytes >= due_bytes
+                && (tiered.is_eager() || tiered.image_bytes(*slot) >= log.bytes / IMAGE_DIVISOR)
+                && !self.waiting_bases.contains_key(slot)
+        };
+        let slots = SlotId::all().skip(self.next_summary).chain(SlotId::all().take(self.next_summary));
+        let due = Vec::from_iter(slots.filter(is_due));
+        let mut summarizer = Summarizer { batch: &mut batch, tiered, pacer, left_bytes: bytes_max, buffer: Vec::new() };
+        for (index, slot) in due.iter().enumerate() {
+            if summarizer.left_bytes == 0 || summarizer.pacer.is_cancelled() {
+                break;
+            }
+            if index.is_multiple_of(REQUESTED_SLOTS) {
+                version.request_tails(due[index..].iter().copied().take(REQUESTED_SLOTS), false);
+            }
+            self.next_summary = (slot.index() + 1) % SLOT_COUNT;
+            summarizer.extend(*slot)?;
+        }
+        let has_more = summarizer.left_bytes == 0;
+        if batch.has_changes() {
+            let bounds = batch.journal_bounds().clone();
+            publish(&mut batch, bounds, Some(tiered), Vec::new(), pacer)?;
+        }
+        Ok(has_more)
+    }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use super::{SlotLogBatch, SlotLogError, WRITE_BYTES};
 use crate::compaction::RawRecord;
 use crate::extents::{self, Extent, UNIT_BYTES};
-use crate::manifest::SlotLog;
+use crate::manifest::{LogMark, SlotLog, Summary};
 use crate::record::{self, RECORD_HEADER_BYTES};
 use crate::slot_log_reader::{LogChecksum, raw_records};
 use crate::space::Purpose;
@@ -79,7 +79,16 @@ impl SlotLogBatch<'_> {
 
     /// Returns a log that continues the current log of `slot`.
     pub fn continue_log(&self, slot: SlotId) -> Result<GrowingLog, SlotLogError> {
-        let log = self.base_version.slot_log(slot).clone();
+        self.continue_after(slot, self.base_version.slot_log(slot).clone())
+    }
+
+    /// Returns a log that continues the summary of `slot`. It must end with [`SlotLogBatch::commit_summary`].
+    pub(crate) fn continue_summary(&self, slot: SlotId) -> Result<GrowingLog, SlotLogError> {
+        let summary = self.base_version.slot_log(slot).summary.as_ref();
+        self.continue_after(slot, summary.map_or_else(SlotLog::default, |summary| summary.log.clone()))
+    }
+
+    fn continue_after(&self, slot: SlotId, log: SlotLog) -> Result<GrowingLog, SlotLogError> {
         if let Some(tail) = log.extents.last() {
             self.base_version.usable_file(slot, *tail).map_err(SlotLogError::Refused)?;
         }
@@ -204,9 +213,19 @@ impl SlotLogBatch<'_> {
         log.restorable_from_ms = before.restorable_from_ms.max(restorable_from_ms);
         if old_extents.is_none() {
             log.compacted_bytes = log.bytes;
-            self.freed.extend_from_slice(&before.extents);
+            self.freed.extend(before.all_extents());
         }
         self.changes.push((slot, log));
+        Ok(())
+    }
+
+    /// Like [`SlotLogBatch::commit`], for a summary of the records before `covered`.
+    pub(crate) fn commit_summary(&mut self, growing: GrowingLog, covered: LogMark) -> io::Result<()> {
+        let before = self.base_version.slot_log(growing.slot).clone();
+        self.commit(growing, before.last_sequence, 0)?;
+        let (_, log) = self.changes.last_mut().expect("the commit has added a change");
+        let summary = Summary { log: std::mem::replace(log, before), covered };
+        log.summary = Some(summary.into());
         Ok(())
     }
 

@@ -156,7 +156,7 @@ impl<'s> Match<'s> {
         self.segment.id(self.document)
     }
 
-    pub(crate) fn hit(self) -> Hit<'s> {
+    pub fn hit(self) -> Hit<'s> {
         let (id, slot) = self.age();
         Hit { slot, key: self.key(), id, score: self.score, sort_value: SortValue::Missing }
     }
