@@ -186,9 +186,23 @@ impl Config {
     pub(super) fn clamp(&mut self) {
         self.hz = self.hz.clamp(1, 500);
         if self.tiering && self.maxmemory == 0 {
-            self.maxmemory =
-                Some(self.initial_maxmemory()).filter(|bytes| *bytes > 0).unwrap_or(memory_limit_bytes() / 4 * 3);
+            self.maxmemory = self.defaults().maxmemory;
         }
+    }
+
+    /// Returns the values of the directives that have no line. Tiering changes some of them.
+    pub(super) fn defaults(&self) -> Config {
+        let mut defaults = Config::default();
+        if self.tiering {
+            let percent = Some(self.maxmemory_default_percent).filter(|percent| *percent > 0).unwrap_or(75);
+            defaults.maxmemory = memory_limit_bytes() / 100 * u64::from(percent);
+            // Each snapshot would read and write all data.
+            defaults.save.clear();
+            // The backlog must have all writes during a full sync, which takes longer with more data.
+            let backlog_bytes = self.maxmemory.saturating_mul(TIERED_BACKLOG_FACTOR);
+            defaults.repl_backlog_disk_size = backlog_bytes.clamp(defaults.repl_backlog_disk_size, i64::MAX as u64);
+        }
+        defaults
     }
 }
 
@@ -230,6 +244,7 @@ impl ConfigLoader {
     pub(super) fn read_as(file: &ConfigFile, content: &[u8]) -> Result<ConfigLoader, LoadError> {
         let mut loader = ConfigLoader::new(file.start_directory.clone());
         loader.read_text(&ConfigSource::File(file.path.clone()), content, 0)?;
+        loader.apply_defaults();
         Ok(loader)
     }
 
@@ -340,7 +355,7 @@ impl ConfigLoader {
 
     /// Checks rules that concern several lines, and returns the configuration with warnings.
     pub(super) fn finish(mut self) -> Result<(Config, Vec<String>), LoadError> {
-        if let Some(fault) = self.module_directive
+        if let Some(fault) = self.module_directive.take()
             && self.config.loadmodule.is_empty()
         {
             return Err(fault);
@@ -373,17 +388,20 @@ impl ConfigLoader {
         }
         self.config.check_bus_protection().map_err(LoadError::general)?;
         self.config.check_tiering().map_err(LoadError::general)?;
-        if self.config.tiering && !self.parse_state.has_save_line {
-            // Each snapshot would read and write all data.
-            self.config.save.clear();
-        }
-        self.config.clamp();
-        if self.config.tiering && !self.given_names.contains("repl-backlog-disk-size") {
-            // The backlog must have all writes during a full sync, which takes longer with more data.
-            let bytes = &mut self.config.repl_backlog_disk_size;
-            *bytes = self.config.maxmemory.saturating_mul(TIERED_BACKLOG_FACTOR).clamp(*bytes, i64::MAX as u64);
-        }
+        self.apply_defaults();
         Ok((self.config, warnings))
+    }
+
+    /// Sets the defaults that depend on other directives.
+    fn apply_defaults(&mut self) {
+        self.config.clamp();
+        let defaults = self.config.defaults();
+        if !self.parse_state.has_save_line {
+            self.config.save = defaults.save;
+        }
+        if !self.given_names.contains("repl-backlog-disk-size") {
+            self.config.repl_backlog_disk_size = defaults.repl_backlog_disk_size;
+        }
     }
 }
 

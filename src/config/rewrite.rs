@@ -226,7 +226,7 @@ impl RewriteDraft {
 
     /// Writes all directives except `user`.
     fn write_values(&mut self, config: &Config) {
-        let default = Config::default();
+        let default = config.defaults();
         for directive in DIRECTIVES {
             self.apply(directive, (directive.rewrite_action)(config, &default, directive));
         }

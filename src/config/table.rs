@@ -430,7 +430,8 @@ section "Log of changes" {
     /// period. 0 keeps only what the current state needs.
     log_retention: u32 = 0, "log-retention", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Only in Cairn: keep idle values only in the log, so that the data can be larger than maxmemory. It needs
-    /// appendonly and maxmemory, and turns the default save points off.
+    /// appendonly. By default, maxmemory is then three quarters of the memory, there are no save points, and
+    /// repl-backlog-disk-size is larger.
     tiering: bool = false, "tiering", Bool, [], Supported;
     /// Only in Cairn: with tiering, the limit for the data in memory and on the disk together. Above it,
     /// maxmemory-policy applies. 0 means no limit.

@@ -43,7 +43,7 @@ impl ColdBatch {
     }
 
     fn push(&mut self, value: ColdValue) {
-        self.bytes += value.position().bytes();
+        self.bytes += value.memory_bytes;
         self.values.push(value);
     }
 
@@ -63,7 +63,7 @@ impl ColdBatch {
     /// error, or if its key has changed.
     pub fn load(self, engine: &Engine) {
         let Some(tiers) = engine.keyspace.tiers().filter(|_| !self.is_empty()) else { return };
-        // The values are data, also if a job loads them.
+        // The loaded values count as data for `maxmemory`, not as temporary memory of the calling job.
         memory::run_outside_job(|| {
             Cooler::default().run(engine, &engine.config.load());
             for (value, loaded) in self.values.iter().zip(tiers.read(&self.values)) {
@@ -98,7 +98,7 @@ impl ColdReaders {
 
     fn add(&self, engine: &Arc<Engine>, values: impl ExactSizeIterator<Item = ColdValue>, results: &Arc<Results>) {
         let mut queue = self.queue.lock();
-        // A thread is already on its way to the last reads in the queue.
+        // A running thread will take the reads that are already in the queue. So only new batches need threads.
         let batch_count = |queue: &Queue| queue.reads.len().div_ceil(BATCH_VALUES_MAX);
         let old_count = batch_count(&queue);
         queue.reads.extend(values.map(|value| (value, results.clone())));
@@ -174,9 +174,9 @@ impl ColdReads {
 
     /// Plans to read a value, unless it is planned or has arrived.
     pub fn want(&mut self, value: ColdValue) {
-        let place = place_of(&value);
+        let (place, bytes) = (place_of(&value), value.memory_bytes);
         if !self.results.loaded.lock().contains_key(&place) && self.wanted.insert(place, value).is_none() {
-            self.wanted_bytes += place.1.bytes();
+            self.wanted_bytes += bytes;
         }
     }
 

@@ -26,7 +26,7 @@ use crate::store::{DbIndex, Keyspace};
 const READ_AHEAD_BYTES_MAX: u64 = 1 << 20;
 /// Time after which a request tries again, if too many bytes were being read.
 const RETRY_MS: u64 = 1;
-/// SORT needs the most waits: for its key, for BY and for GET.
+/// A value can become cold while the request waits for others. SORT waits for its key, and then for those of its patterns.
 const WAITS_MAX: u32 = 3;
 
 /// Returns the keys of a call whose values its handler or an index reads.
@@ -64,7 +64,7 @@ pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), No
             return Ok(());
         }
     }
-    let mut loader = Loader { tiers, reads: cx.session.cold_reads.take() };
+    let mut loader = Loader::new(tiers, cx);
     let mut load = |(db, key): (DbIndex, &[u8])| loader.load(&mut cx.keyspace, cx.session, db, key);
     if cx.command.has(RUNS_QUEUE) {
         for (db, command, args) in queue::requests_with_databases(cx.session, keyspace) {
@@ -87,12 +87,12 @@ pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), No
 
 impl Cx<'_> {
     /// For a handler that has computed names of keys, and has changed nothing yet. Returns true if it must return at once.
-    /// It then runs again, with the values of these keys in memory.
+    /// It then runs again, with the values of these keys in memory. A command of the primary never runs twice, because
+    /// each run is relayed.
     pub fn awaits_values(&mut self, keys: impl Iterator<Item = Vec<u8>>) -> bool {
-        let Some(tiers) = self.keyspace.shared_keyspace().tiers().filter(|_| !self.denies_blocking()) else {
-            return false;
-        };
-        let (mut loader, db) = (Loader { tiers, reads: self.session.cold_reads.take() }, self.keyspace.db);
+        let can_rerun = !self.denies_blocking() && !self.session.must_obey();
+        let Some(tiers) = self.keyspace.shared_keyspace().tiers().filter(|_| can_rerun) else { return false };
+        let (mut loader, db) = (Loader::new(tiers, self), self.keyspace.db);
         keys.for_each(|key| loader.load(&mut self.keyspace, self.session, db, &key));
         let must_wait = loader.finish(self) == Outcome::Waits;
         if must_wait {
@@ -106,6 +106,8 @@ impl Cx<'_> {
 struct Loader<'t> {
     tiers: &'t Tiers,
     reads: Option<Box<ColdReads>>,
+    /// Limit for the memory of the values that one request loads.
+    bytes_max: u64,
 }
 
 #[derive(PartialEq, Eq)]
@@ -116,7 +118,12 @@ enum Outcome {
     TooLarge,
 }
 
-impl Loader<'_> {
+impl<'t> Loader<'t> {
+    fn new(tiers: &'t Tiers, cx: &mut Cx<'_>) -> Loader<'t> {
+        let bytes_max = (cx.worker.config().maxmemory / REQUEST_DIVISOR).max(2 * tiers.limits.value_bytes_max as u64);
+        Loader { tiers, reads: cx.session.cold_reads.take(), bytes_max }
+    }
+
     fn load(&mut self, keyspace: &mut CommandKeyspace<'_>, session: &Session, db: DbIndex, key: &[u8]) {
         let location = if db == keyspace.db {
             keyspace.locate(key)
@@ -136,20 +143,20 @@ impl Loader<'_> {
         if let Some(loaded) = reads.take(location.slot, position) {
             slot.install(db, at, loaded);
         }
-        if let Some(value) = self.tiers.cold_value(location.slot, db, slot.db_or_empty(db).entry(at)) {
+        if reads.wanted_bytes() <= self.bytes_max
+            && let Some(value) = self.tiers.cold_value(location.slot, db, slot.db_or_empty(db).entry(at))
+        {
             reads.want(value);
         }
     }
 
     fn finish(self, cx: &mut Cx<'_>) -> Outcome {
         let may_wait = cx.worker.awaits_reads && !cx.session.cannot_be_delayed();
-        let bytes_max =
-            (cx.worker.config().maxmemory / REQUEST_DIVISOR).max(2 * self.tiers.limits.value_bytes_max as u64);
         cx.session.cold_reads = self.reads;
         let Some(reads) = cx.session.cold_reads.as_mut().filter(|reads| reads.wanted_bytes() > 0) else {
             return Outcome::Runs;
         };
-        let is_too_large = reads.wanted_bytes() > bytes_max;
+        let is_too_large = reads.wanted_bytes() > self.bytes_max;
         if may_wait && !is_too_large && reads.wait_count() < WAITS_MAX {
             return Outcome::Waits;
         }

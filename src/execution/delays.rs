@@ -74,7 +74,7 @@ pub(super) const NO_PRIMARY: DelayReason = DelayReason::LongWork { delay_ms: 1 }
 /// The request waits for disk space. It leaves the queues for slots, so that it delays no reads.
 const DISK_FULL: DelayReason = DelayReason::Throttle { delay_ms: 1 };
 /// The request waits until a checkpoint has stored changed values, so that they can become cold.
-const NEEDS_IMAGES: DelayReason = DelayReason::OutputFull { delay_ms: 5 };
+pub const NEEDS_IMAGES: DelayReason = DelayReason::OutputFull { delay_ms: 5 };
 /// Time after which a publisher checks again if the cluster bus has room.
 const BUS_RETRY_MS: u64 = 2;
 

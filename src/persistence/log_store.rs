@@ -11,6 +11,7 @@ use super::catalog::migration::{self, Migration};
 use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
 use super::slot_log_totals::{CountInputs, SlotLogTotals};
+use super::tiered_loader::store_journal;
 use super::tiered_slots::EngineTiers;
 use super::{catalog, slot_loader};
 use crate::base::clock;
@@ -81,9 +82,6 @@ impl Default for LogSizes {
         }
     }
 }
-
-/// Each step of [`LogStore::summarize`] writes a manifest, and delays the next checkpoint.
-const SUMMARY_STEP_BYTES: u64 = 128 << 20;
 
 /// Selects when the journal of a log takes its disk space, and begins to accept changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -196,6 +194,12 @@ impl LogStore {
                 tracing::warn!("The files of an older disk format cannot be removed: {error}");
             }
             engine.persistence.begin_loading(bytes_to_load(&version, &recovered));
+            if config.tiering
+                && recovered.bytes > config.maxmemory / 4 * 3
+                && let Err(error) = store_journal(&tablespace, &recovered.index, |slot| refused(slot).is_some())
+            {
+                tracing::warn!("The values in the journal stay in memory, because they cannot be moved: {error}");
+            }
             slot_loader::load_slots(engine, &tablespace, &recovered.index, &refused, options.loader_threads)
                 .map_err(|reason| failed(&reason))?;
         }
@@ -304,12 +308,12 @@ impl LogStore {
         self.has_summary_work.load(Ordering::Relaxed)
     }
 
-    /// With tiering, extends the summaries of the slot logs. Reads about `bytes` of them, or one step if that is more.
+    /// With tiering, extends the summaries of the slot logs. Stops after about `bytes` of slot logs.
     pub fn summarize(&self, bytes: u64, pacer: &mut dyn Pacer) {
         let mut checkpointer = self.checkpointer.lock();
         let Some(checkpointer) = &mut *checkpointer else { return };
         let can_write = self.journal.state() == JournalState::Running && !self.journal.space().is_scarce();
-        let outcome = if can_write { checkpointer.summarize(bytes.max(SUMMARY_STEP_BYTES), pacer) } else { Ok(false) };
+        let outcome = if can_write { checkpointer.summarize(bytes, pacer) } else { Ok(false) };
         let has_more = outcome.unwrap_or_else(|error| {
             tracing::warn!("The summaries of the log cannot be written, so the next start may take longer: {error}");
             false

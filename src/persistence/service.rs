@@ -68,6 +68,8 @@ const CHECKPOINT_RETRY_MS: u64 = 1000;
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
 /// With tiering, a base waits this long for a checkpoint that is due anyway. Each checkpoint writes a page in most slots.
 const TIERED_BASE_WAIT_MS: u64 = 10_000;
+/// The summaries catch up in steps of this size. Each step writes a manifest, and delays the next checkpoint.
+const SUMMARY_STEP_BYTES: u64 = 64 << 20;
 /// CPU share of a snapshot on a busy core, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
 
@@ -399,7 +401,7 @@ impl PersistenceService {
                     self.state.lock().activity.note_final_checkpoint(clock::steady_ms());
                 }
             } else if log.has_summary_work() {
-                log.summarize(0, &mut self.checkpoint_pacer(log));
+                log.summarize(SUMMARY_STEP_BYTES, &mut self.checkpoint_pacer(log));
             }
             if !tuning.keep_spare_files {
                 log.journal.delete_spare_files();

@@ -4,6 +4,7 @@
 //! values for the other edits are read together.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::Ordering;
 
 use super::images::key_of_image;
@@ -16,18 +17,42 @@ use crate::engine::memory::cooling::Cooler;
 use crate::execution::replay::{CommandClassifier, ReplayError, Replayer};
 use crate::log::compaction::{EffectClass, EffectClassifier};
 use crate::log::manifest::LogMark;
-use crate::log::record::{self, Record};
+use crate::log::record::{self, Record, RecordHeader};
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::raw_records;
 use crate::log::summary::StartItem;
-use crate::log::tablespace::TablespaceVersion;
+use crate::log::tablespace::{Tablespace, TablespaceVersion};
 use crate::store::DbIndex;
 use crate::store::tiers::{ColdKey, Image, Position, Tiers};
 
-/// If the postponed records have this many bytes, they run.
+/// The loader replays the postponed records when they reach this many bytes.
 const POSTPONED_BYTES_MAX: usize = 2 << 20;
 
-/// The state of one loading thread.
+/// Appends the records of the journal to the slot logs, except those of refused slots. Only values in a slot log can be
+/// cold, and a server without tiering can leave a journal that is larger than the memory. The segments stay.
+pub(super) fn store_journal(
+    tablespace: &Tablespace,
+    index: &SlotIndex,
+    is_refused: impl Fn(SlotId) -> bool,
+) -> io::Result<()> {
+    let (mut batch, mut bytes) = (tablespace.start_batch(), Vec::new());
+    let version = batch.base_version().clone();
+    for slot in index.slots().filter(|slot| !is_refused(*slot)) {
+        let mut log = batch.continue_log(slot).map_err(io::Error::other)?;
+        let mut last_sequence = version.slot_log(slot).last_sequence;
+        for Record { header, effect } in journal_records(&version, index, slot) {
+            bytes.clear();
+            record::append(&mut bytes, RecordHeader { parts_after: 0, ..header }, &Vec::from_iter(effect.arguments()));
+            batch.add_records(&mut log, &bytes, &mut || ())?;
+            last_sequence = header.sequence;
+        }
+        batch.commit(log, last_sequence, 0)?;
+    }
+    // One publication has all slots, so no transaction is split.
+    batch.publish(batch.journal_bounds().clone(), &mut || ())
+}
+
+/// The state of the load of one slot.
 pub(super) struct TieredLoader<'a> {
     engine: &'a Engine,
     tiers: &'a Tiers,
@@ -54,7 +79,7 @@ impl<'a> TieredLoader<'a> {
         TieredLoader { engine, tiers, replayer, classifier, slot, cooler, postponed, postponed_bytes, unchecked_bytes }
     }
 
-    /// The slot must be empty.
+    /// Loads the slot from its summary, its slot log and the journal. The slot must be empty.
     pub fn load(
         mut self,
         version: &TablespaceVersion,
@@ -120,7 +145,7 @@ impl<'a> TieredLoader<'a> {
         Ok(())
     }
 
-    /// The value of an image is clean, if `offset` is the position of its record in the slot log.
+    /// Replays or postpones a record. If it is an image with an `offset` in the slot log, its value becomes clean.
     fn add_record(&mut self, record: &Record<'_>, offset: Option<u64>) -> Result<(), ReplayError> {
         let (keyspace, db) = (&self.engine.keyspace, record.header.database);
         match self.classifier.classify(record.effect) {

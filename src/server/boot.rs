@@ -114,6 +114,12 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
         None => tracing::info!("Running mode={}", if config.cluster_enabled { "cluster" } else { "standalone" }),
     }
     tracing::info!("The data directory is {}", config.dir.display());
+    if config.tiering {
+        tracing::info!(
+            "Tiering is on. Above {} MB of memory, idle values stay only in the log.",
+            config.maxmemory >> 20
+        );
+    }
     // SAFETY: no thread has started yet. The runtime and all other threads start below.
     let title = unsafe { Title::new(config, loaded.file.as_ref().map(|file| file.path.as_path())) };
     let runtime = tokio::runtime::Builder::new_current_thread()

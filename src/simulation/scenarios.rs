@@ -106,7 +106,8 @@ fn count_events(directory: &Path, durability: Durability) -> [u64; 2] {
     let (coverage, counts) = (world.coverage, [0, 1].map(|machine| world.host(machine).event_count()));
     assert_eq!((coverage.full_syncs, coverage.rewinds, coverage.handovers, world.checks.discard_count), (1, 1, 1, 1));
     // With `replica-acks`, a request for an acknowledgement follows each write, and ends the parallel run.
-    assert!(coverage.parallel_writes > 0 || durability == Durability::ReplicaAcks);
+    // With tiering, a replica applies writes on one thread.
+    assert!(coverage.parallel_writes > 0 || durability == Durability::ReplicaAcks || super::server::has_tiering());
     assert!(counts.iter().all(|count| *count < EVENT_STRIDE));
     counts
 }

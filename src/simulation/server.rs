@@ -99,10 +99,15 @@ pub struct ServerState {
     panic: Cell<Option<Box<dyn Any + Send>>>,
 }
 
+/// Returns true if the simulated servers make each value cold as early as possible.
+pub fn has_tiering() -> bool {
+    std::env::var_os("CAIRN_TEST_TIERING").is_some()
+}
+
 impl Server {
     /// Starts a server with the data directory of `host`. `prepare` runs before the data set is loaded.
     pub fn start(host: &Rc<Host>, mut config: Config, prepare: impl FnOnce(&Engine)) -> Server {
-        if config.appendonly && config.maxmemory == 0 && std::env::var_os("CAIRN_TEST_TIERING").is_some() {
+        if config.appendonly && config.maxmemory == 0 && has_tiering() {
             (config.tiering, config.tiering_eager, config.maxmemory) = (true, true, 1 << 36);
         }
         let primary = config.replicaof.clone();

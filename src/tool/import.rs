@@ -23,7 +23,7 @@ use crate::tool::local_path::local_path;
 use crate::tool::plural::counted;
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
-/// The data of a compressed file rarely needs this many times its size. If it may not fit, the import uses tiering.
+/// The import uses tiering if this many times the size of its source exceeds the memory. Data rarely grows more.
 const GROWTH_FACTOR_MAX: u64 = 16;
 
 /// Import a data set of Redis into a data directory

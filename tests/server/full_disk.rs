@@ -190,7 +190,7 @@ fn with_tiering_a_full_disk_serves_reads_and_deletions() {
 #[test]
 fn with_tiering_an_undo_leaves_the_other_values_cold() {
     const SCRIPT: &str = "for i = 0, 19 do redis.call('set', '{' .. i .. '}0', 'new') end \
-        for i = 1, 300 do redis.call('set', 'big', string.rep('v', 1e6)) end";
+        redis.call('swapdb', 0, 1) for i = 1, 300 do redis.call('set', 'big', string.rep('v', 1e6)) end";
     let Some(disk) = small_disk("with_tiering_an_undo_leaves", LARGER_IMAGE_BYTES) else { return };
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let server = Server::start_on(&messages, &[EAGER_TIERING, &["--dir", path.to_str().expect("UTF-8")]].concat());

@@ -214,14 +214,28 @@ fn a_replica_takes_more_than_its_memory_from_servers_without_tiering() {
 }
 
 #[test]
+fn a_replica_runs_a_sort_of_redis_with_cold_keys_once() {
+    let (primary, replica) = (Server::start_redis(OPTIONS), Server::start_with(EAGER_TIERING));
+    follow(&replica, &primary);
+    check(&mut primary.client(), "RPUSH list a b\nMSET weight:a 2 weight:b 1\nWAIT 1 0");
+    wait_until_cold(&mut replica.client());
+    check(&mut primary.client(), "SORT list BY weight:* STORE sorted\nSET last 1\nWAIT 1 0");
+    check(&mut replica.client(), "LRANGE sorted 0 -1 => [\"b\" \"a\"]");
+    let offsets = [&replica, &primary].map(|server| number(&mut server.client(), "master_repl_offset"));
+    assert!(offsets[0] <= offsets[1], "{offsets:?}");
+}
+
+#[test]
 fn tiering_is_turned_on_and_off_for_existing_data() {
     let directory = DataDirectory::new();
-    let server = Server::start_on(&directory, &[]);
+    let server = Server::start_on(&directory, &["--log-checkpoint-bytes", "10gb"]);
     write_all(&server, 0);
     check(&mut server.client(), "BGREWRITEAOF");
     wait_for_job(&server, "aof_rewrite_in_progress");
+    // These values are only in the journal.
+    write_all(&server, 1);
     let server = server.kill_and_restart(&directory, LIMITED);
-    assert_has_all(&server, 0);
+    assert_has_all(&server, 1);
     let expected = digest(&server);
     assert_eq!(digest(&server.kill_and_restart(&directory, &[])), expected);
 }
@@ -260,6 +274,44 @@ fn the_policy_applies_only_above_the_limit_for_the_data() {
     assert!((KEY_COUNT / 3..KEY_COUNT / 3 * 2).contains(&number(&mut client, "evicted_keys")));
     check(&mut client, "CONFIG SET maxmemory-policy noeviction tiering-max-bytes 50mb");
     assert!(client.run("SET new value").error().starts_with("OOM"));
+    check(&mut client, "CONFIG SET tiering-max-bytes 0\nSET new value => +OK\nCONFIG SET maxmemory 1");
+    assert!(client.run("SET new value").error().starts_with("OOM"));
+}
+
+#[test]
+fn values_that_cannot_be_cold_evict_each_other_and_no_cold_keys() {
+    let server = Server::start_with(&[LIMITED, &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let mut client = server.client();
+    write_all(&server, 0);
+    // The spare capacity of a string does not keep it in memory.
+    for number in 0..60 {
+        check(
+            &mut client,
+            &format!("SETRANGE grown{number} 1000000 x => :1000001\nAPPEND grown{number} y => :1000002"),
+        );
+    }
+    assert_eq!(number(&mut client, "evicted_keys"), 0);
+    check(&mut client, "BGREWRITEAOF");
+    wait_for_job(&server, "aof_rewrite_in_progress");
+    for number in 0..40 {
+        wait_until("there is room", || !client.run(&format!("SETRANGE large{number} 2000000 x")).is_error());
+    }
+    assert!((1..200).contains(&number(&mut client, "evicted_keys")), "{}", client.run("INFO stats").text());
+}
+
+#[test]
+fn many_writers_of_large_values_wait_with_their_requests_in_the_socket() {
+    let (server, large) = (Server::start_with(LIMITED), "v".repeat(500_000));
+    write_all(&server, 0);
+    std::thread::scope(|scope| {
+        for writer in 0..60 {
+            let (mut client, large) = (server.client(), &large);
+            scope.spawn(move || {
+                (0..5).for_each(|_| assert_eq!(client.command(&["SET", &format!("w{writer}"), large]), Reply::ok()));
+            });
+        }
+    });
+    assert_has_all(&server, 0);
 }
 
 #[test]
@@ -269,9 +321,13 @@ fn a_request_cannot_load_more_than_the_memory_but_a_script_can_read_it() {
     write_all(&server, 0);
     let keys: String = (0..KEY_COUNT).step_by(2).map(|key| format!(" k{key}")).collect();
     assert!(client.run(&format!("MGET{keys}")).error().starts_with("OOM"));
+    send_all(&mut client, (0..KEY_COUNT).step_by(2).map(|key| format!("RPUSH list {key}")));
+    assert!(client.run("SORT list BY k* ALPHA LIMIT 0 1").error().starts_with("OOM"));
     let script =
         format!("local n = 0 for i = 0, {KEY_COUNT} - 1, 2 do n = n + redis.call('strlen', 'k' .. i) end return n");
     assert_eq!(client.command(&["EVAL", &script, "0"]), Reply::Integer(KEY_COUNT as i64 / 2 * VALUE_BYTES as i64));
+    let edit = format!("for i = 1, {KEY_COUNT} - 1, 2 do redis.call('hset', 'k' .. i, 'g', 1) end");
+    assert!(client.command(&["EVAL", &edit, "0"]).error().starts_with("OOM"));
     assert_has_all(&server, 0);
 }
 
@@ -328,6 +384,15 @@ fn tiering_needs_the_log_and_has_its_own_defaults() {
     assert!(number(&mut client, "maxmemory") > MAXMEMORY);
     let large = Server::start_with(&["--tiering", "yes", "--maxmemory", "1gb"]);
     check(&mut large.client(), "CONFIG GET repl-backlog-disk-size => [_ \"4294967296\"]");
+}
+
+#[test]
+fn a_rewritten_configuration_has_no_defaults_of_tiering() {
+    let server = Server::start_with_file("tiering yes\n", &[]);
+    check(&mut server.client(), "CONFIG REWRITE => +OK");
+    let path = server.client().info("server", "config_file");
+    let text = fs::read_to_string(path).unwrap();
+    assert!(["maxmemory", "save", "repl-backlog"].iter().all(|name| !text.contains(name)), "{text}");
 }
 
 #[test]

@@ -356,6 +356,7 @@ impl Checkpointer {
             (CheckpointOutcome::default(), Vec::new(), rules.tiered_slots.as_deref());
         let damaged = options.segments.iter().filter(|segment| segment.is_damaged());
         let mut blocked_segments: BTreeSet<u64> = damaged.map(|segment| segment.number()).collect();
+        let mut paused_at = None;
         let first_compacted = if options.compact_all { std::mem::take(&mut self.next_compaction) } else { 0 };
         std::thread::scope(|scope| {
             let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
@@ -372,13 +373,13 @@ impl Checkpointer {
                     request_logs(batch.base_version(), work, slot);
                 }
                 let mut compact_all = options.compact_all && slot.index() >= first_compacted;
-                compact_all &= !outcome.has_paused_compaction;
+                compact_all &= paused_at.is_none();
                 if compact_all
                     && slot.index() > first_compacted
                     && outcome.compacted_bytes >= publish_bytes
                     && tiered.is_some_and(|tiered| tiered.do_writes_wait())
                 {
-                    (self.next_compaction, outcome.has_paused_compaction, compact_all) = (slot.index(), true, false);
+                    (paused_at, compact_all) = (Some(slot.index()), false);
                 }
                 let options = &CheckpointOptions { compact_all, ..*options };
                 let prepared = helpers.take(slot).filter(|_| !self.waiting_bases.contains_key(&slot));
@@ -429,6 +430,10 @@ impl Checkpointer {
             options.segments.iter().filter(|segment| !blocked_segments.contains(&segment.number())).cloned().collect();
         tiered_slots::publish(&mut batch, source.journal_bounds(&releasable), tiered, images, pacer)?;
         outcome.releasable_segments = releasable;
+        // After a problem, the caller does not continue.
+        if let Some(index) = paused_at.filter(|_| outcome.problems.is_empty()) {
+            (self.next_compaction, outcome.has_paused_compaction) = (index, true);
+        }
         outcome.waiting_base_ms = self.waiting_bases.values().map(|base| base.moment.time_ms).min();
         Ok(outcome)
     }

@@ -48,7 +48,7 @@ struct BlockRead<'a> {
 }
 
 impl BlockRead<'_> {
-    /// Returns the bytes that the file has. Reads them if this has not succeeded yet.
+    /// Returns the bytes that were read. If the read has not run or has failed, first reads them with `pread`.
     fn finish(&mut self) -> io::Result<&[u8]> {
         let count = match self.count {
             Some(count) => count,

@@ -22,19 +22,19 @@ use cairn_base::key_slot::SlotId;
 
 /// A slot log is summarized in pieces of about this size.
 const PIECE_BYTES: u64 = if cfg!(test) { 1024 } else { 256 << 10 };
-/// Unless the summary of a piece is this many times shorter, it only says that a start must read this piece.
+/// The summary of a piece must be this many times shorter than the piece. Otherwise a `Part` record replaces it.
 const SHRINK_FACTOR_MIN: u64 = 3;
 
 /// An item of the history of a slot, as a start reads it.
 pub enum StartItem<'a> {
     /// A record, and its offset if it was read from the slot log.
     Record(Record<'a>, Option<u64>),
-    /// Each argument of this record stands for an image. [`TieredSlots::describe_image`] has written it.
+    /// Each argument of this record is a cold key. [`TieredSlots::describe_image`] has written it.
     Keys(Record<'a>),
 }
 
 impl TablespaceVersion {
-    /// Calls `visit` with items that have the same result as the log of a slot, until the first error.
+    /// Calls `visit` with the items of the summary, and then with the later records. Stops at the first error.
     pub fn visit_summarized<E: From<SlotFault>>(
         &self,
         slot: SlotId,
@@ -92,9 +92,9 @@ struct Piece {
     checksum: LogChecksum,
     /// The header of the last record.
     header: Option<RecordHeader>,
-    /// `None` if the records are too long for a summary.
+    /// The summary records of this piece. `None` if they are too long, so that the piece needs a `Part` record.
     records: Option<Vec<u8>>,
-    /// The descriptions of the last images, and the end of each.
+    /// The cold keys for the next `Keys` record. `key_ends` has the offset at which each of them ends.
     keys: Vec<u8>,
     key_ends: Vec<usize>,
 }
@@ -178,7 +178,7 @@ pub(super) struct Summarizer<'a, 't> {
 }
 
 impl Summarizer<'_, '_> {
-    /// Does nothing for a damaged log. Reads and compaction report the damage.
+    /// Extends the summary of a slot. If its log is damaged, does nothing: reads and compaction report the damage.
     pub fn extend(&mut self, slot: SlotId) -> io::Result<()> {
         let Ok(mut summary) = self.batch.continue_summary(slot) else { return Ok(()) };
         let mut piece = Piece::new(self.batch.base_version().slot_log(slot).summarized());

@@ -159,7 +159,7 @@ impl TablespaceVersion {
         self.request(slots.map(|slot| (self.slot_log(slot), 0)));
     }
 
-    /// Like [`TablespaceVersion::request_logs`], for the records that no summary has. With `with_summaries`, also loads these.
+    /// Begins to load the records after the summary of each slot. With `with_summaries`, also loads the summaries.
     pub fn request_tails(&self, slots: impl Iterator<Item = SlotId>, with_summaries: bool) {
         self.request(slots.map(|slot| self.slot_log(slot)).flat_map(|log| {
             let summary = log.summary.as_ref().filter(|_| with_summaries).map(|summary| (&summary.log, 0));

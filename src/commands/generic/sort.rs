@@ -6,7 +6,9 @@
 
 use crate::base::double::parse_double;
 use crate::commands::arguments::ArgumentReader;
+use crate::engine::memory::cooling::REQUEST_DIVISOR;
 use crate::engine::messages::notify;
+use crate::execution::Refusal;
 use crate::execution::acl_check::may_read_all_keys;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::must_propagate_result;
@@ -53,12 +55,6 @@ impl<'a> SortPattern<'a> {
         placement.slot_of_prefix(before) == Some(placement.slot(key))
     }
 
-    /// Returns the key that the pattern reads for an item.
-    fn key_for(&self, item: &SortItem) -> Option<Vec<u8>> {
-        let SortPattern::Key { before, after, .. } = self else { return None };
-        Some([before, &item.text[..], after].concat())
-    }
-
     /// Like `look_up`, and adds the size of the value to `copied_bytes`. Many items can find the same large value, so
     /// the copies count for the limit of the reply.
     fn copy_value(
@@ -69,6 +65,13 @@ impl<'a> SortPattern<'a> {
     ) -> Result<Option<Vec<u8>>, ReplyError> {
         let value = self.look_up(cx, item)?;
         *copied_bytes += value.as_ref().map_or(0, Vec::len);
+        // With tiering, the values can be larger than the memory.
+        if cx.config().tiering
+            && !cx.session.must_obey()
+            && *copied_bytes as u64 > cx.config().maxmemory / REQUEST_DIVISOR
+        {
+            return Err(Refusal::OutOfMemory.into());
+        }
         cx.reply.check_room(*copied_bytes).map(|()| value)
     }
 
@@ -96,6 +99,16 @@ impl<'a> SortPattern<'a> {
             _ => None,
         })
     }
+}
+
+/// Returns the keys that these patterns read for these items.
+fn keys_for<'a>(
+    patterns: impl Iterator<Item = &'a SortPattern<'a>>,
+    items: &'a [SortItem],
+) -> impl Iterator<Item = Vec<u8>> {
+    let parts = patterns
+        .filter_map(|it| if let SortPattern::Key { before, after, .. } = it { Some((before, after)) } else { None });
+    parts.flat_map(|(before, after)| items.iter().map(|item| [*before, &item.text[..], *after].concat()))
 }
 
 /// Parsed arguments of a call.
@@ -317,8 +330,11 @@ fn set_weights(cx: &mut Cx<'_>, items: &mut [SortItem], request: &SortRequest<'_
 fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResult {
     let mut request = SortRequest::parse(cx, args, may_store)?;
     let mut items = read_items(cx, args[1], &mut request)?;
+    let reads_weights = !request.unsorted && request.by_pattern.is_some();
     if !request.unsorted {
-        if cx.awaits_values(request.by_pattern.iter().flat_map(|by| items.iter().filter_map(|item| by.key_for(item)))) {
+        // A rerun after the lookups for BY would repeat their events. So a LIMIT leaves the values for GET unloaded.
+        let gets = if request.range(items.len()).len() == items.len() { &request.get_patterns[..] } else { &[] };
+        if reads_weights && cx.awaits_values(keys_for(request.by_pattern.iter().chain(gets), &items)) {
             return Ok(());
         }
         set_weights(cx, &mut items, &request)?;
@@ -330,7 +346,7 @@ fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResu
     }
     let mut copied_bytes = items.len() * request.get_patterns.len() * size_of::<Option<Vec<u8>>>();
     cx.reply.check_room(copied_bytes)?;
-    if cx.awaits_values(request.get_patterns.iter().flat_map(|get| items.iter().filter_map(|item| get.key_for(item)))) {
+    if !reads_weights && cx.awaits_values(keys_for(request.get_patterns.iter(), &items)) {
         return Ok(());
     }
     let mut results: Vec<Option<Vec<u8>>> = Vec::with_capacity(items.len() * request.get_patterns.len().max(1));

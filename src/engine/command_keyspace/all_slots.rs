@@ -89,7 +89,7 @@ impl CommandKeyspace<'_> {
             slot.put_db(index, db);
             keyspace.update_earliest_expiry(slot.db_or_empty(index).earliest_expiry_ms());
         }
-        // The values of many slots may not fit into the memory.
+        // Make the unchanged values cold again, because the values of many slots may not fit into the memory.
         slot.add_images(u64::MAX, images);
         slot.cool_all();
     }

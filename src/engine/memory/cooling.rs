@@ -19,7 +19,7 @@ use crate::engine::Engine;
 use crate::engine::persistence_state::restriction;
 use crate::store::tiers::{Cooling, Tiers};
 
-/// Fewer changed values are not worth a checkpoint, or a wait for it. Both are parts of `maxmemory`.
+/// Changed values must reach `maxmemory` divided by these numbers, before a checkpoint starts or writes wait.
 const CHECKPOINT_DIVISOR: u64 = 64;
 const WAIT_DIVISOR: u64 = 16;
 /// Time for which no write waits, after a checkpoint has freed too little.
@@ -31,6 +31,8 @@ pub const REQUEST_DIVISOR: u64 = 4;
 /// The page cache and sudden allocations need this part of the container.
 const RESERVE_DIVISOR: u64 = 8;
 const WITHHELD_DIVISOR: u64 = 2;
+/// A lack of memory evicts cold keys only if they use at least this part of `maxmemory`.
+const COLD_KEYS_DIVISOR: u64 = 4;
 
 /// The state that all threads share.
 #[derive(Default)]
@@ -48,7 +50,7 @@ pub(super) fn limit_bytes(engine: &Engine, config: &Config) -> u64 {
     config.maxmemory.saturating_sub(engine.memory.cooling.withheld_bytes.load(Ordering::Relaxed))
 }
 
-/// Withholds the memory that buffers, jobs and fragmentation need beyond their room in the container. Call this regularly.
+/// Lowers the limit for cooling if buffers, jobs and fragmentation fill the container. Call this regularly.
 pub fn follow_resident_memory(engine: &Engine, config: &Config) {
     if engine.keyspace.has_tiers() {
         let overhead_bytes = process::resident_memory().anonymous_bytes.saturating_sub(counted_bytes(engine));
@@ -103,7 +105,7 @@ impl ImageNeed {
         must_wait
     }
 
-    /// Must be called after each checkpoint, on the need from its start.
+    /// Updates the state of cooling after each checkpoint. `self` is the need at the start of that checkpoint.
     pub fn on_checkpoint_end(self, engine: &Engine, config: &Config) {
         let Some(tiers) = engine.keyspace.tiers() else { return };
         let (state, after) = (&engine.memory.cooling, ImageNeed::of(engine, config));
@@ -122,6 +124,25 @@ pub fn freeable_bytes(engine: &Engine) -> u64 {
     engine.keyspace.tiers().map(Tiers::usage).map_or(0, |usage| usage.changed_bytes + usage.clean_bytes)
 }
 
+/// Returns true if the memory would clearly exceed `maxmemory` even without the clean values.
+pub fn is_overfull(engine: &Engine, config: &Config) -> bool {
+    let clean_bytes = engine.keyspace.tiers().map_or(0, |tiers| tiers.usage().clean_bytes);
+    counted_bytes(engine).saturating_sub(clean_bytes) > config.maxmemory + config.maxmemory / WAIT_DIVISOR
+}
+
+/// Returns true if writes wait for a checkpoint, and the buffer for a further request does not fit until then.
+pub fn lacks_room_for_request(engine: &Engine, config: &Config, bytes: u64) -> bool {
+    let Some(tiers) = engine.keyspace.tiers() else { return false };
+    Cooler::default().run(engine, config);
+    engine.persistence.restrictions() & restriction::NEEDS_IMAGES != 0
+        && counted_bytes(engine) + bytes > limit_bytes(engine, config) + tiers.usage().clean_bytes
+}
+
+/// Returns true if the cold keys use so little memory that evicting them would only lose their values.
+pub(super) fn has_few_cold_keys(engine: &Engine, config: &Config) -> bool {
+    engine.keyspace.tiers().is_some_and(|tiers| tiers.usage().cold_key_bytes < config.maxmemory / COLD_KEYS_DIVISOR)
+}
+
 /// The hand of one thread.
 #[derive(Default)]
 pub struct Cooler {
@@ -130,10 +151,10 @@ pub struct Cooler {
 }
 
 impl Cooler {
-    /// Cools values if the memory is above its limit. Returns true if the rest of the excess needs no eviction. The
+    /// Cools values if the memory is above its limit. Returns the memory that will soon be free without evictions. The
     /// caller must hold no slot.
-    pub fn run(&mut self, engine: &Engine, config: &Config) -> bool {
-        let Some(tiers) = engine.keyspace.tiers() else { return false };
+    pub fn run(&mut self, engine: &Engine, config: &Config) -> u64 {
+        let Some(tiers) = engine.keyspace.tiers() else { return 0 };
         let mut used_bytes = counted_bytes(engine);
         if config.tiering_eager {
             self.cool(engine, tiers, Cooling::All, u64::MAX);
@@ -141,8 +162,9 @@ impl Cooler {
             self.cool(engine, tiers, Cooling::Idle, excess.min(config.maxmemory / REQUEST_DIVISOR) + SPARE_BYTES);
             used_bytes = counted_bytes(engine);
         }
-        ImageNeed::at(engine, config, tiers, used_bytes).restrict_writes(engine)
-            || used_bytes <= config.maxmemory + tiers.usage().clean_bytes
+        let do_writes_wait = ImageNeed::at(engine, config, tiers, used_bytes).restrict_writes(engine);
+        let usage = tiers.usage();
+        usage.clean_bytes + if do_writes_wait { usage.changed_bytes } else { 0 }
     }
 
     fn cool(&mut self, engine: &Engine, tiers: &Tiers, cooling: Cooling, mut wanted_bytes: u64) {

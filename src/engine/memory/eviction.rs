@@ -166,6 +166,7 @@ impl Limit {
 /// The parameters of one eviction run.
 struct EvictionRun<'a> {
     limit: Limit,
+    spares_cold_keys: bool,
     engine: &'a Engine,
     config: &'a Config,
     propagator: Option<Propagator<'a>>,
@@ -184,11 +185,12 @@ impl Evictor {
         lane: usize,
         now_ms: u64,
     ) -> EvictionResult {
-        let can_cool = config.tiering && self.cooler.run(engine, config);
+        let coolable_bytes = if config.tiering { self.cooler.run(engine, config) } else { 0 };
         // During a pause, the data set must not change, so that a replica can catch up.
         let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current().is_some();
         let used_bytes = if ignores_limit && !config.tiering { config.maxmemory } else { counted_bytes(engine) };
-        let mut excess = if can_cool || ignores_limit { 0 } else { used_bytes.saturating_sub(config.maxmemory) };
+        let mut excess =
+            if ignores_limit { 0 } else { used_bytes.saturating_sub(coolable_bytes).saturating_sub(config.maxmemory) };
         self.free_bytes = cooling::limit_bytes(engine, config).saturating_sub(used_bytes);
         let mut limit = Limit::Memory;
         if config.tiering && config.tiering_max_bytes > 0 && excess == 0 && !ignores_limit {
@@ -205,9 +207,12 @@ impl Evictor {
         let mut result = if is_forbidden || sink.is_some_and(|sink| !sink.is_running() && sink.has_failed()) {
             EvictionResult::Failed
         } else {
-            let clock = engine.keyspace.access_clock(now_ms);
+            let spares_cold_keys = limit == Limit::Memory && cooling::has_few_cold_keys(engine, config);
             let propagator = Propagator::for_engine(engine, sink, lane, true);
-            self.free_memory(&EvictionRun { limit, engine, config, propagator, now_ms, clock }, excess)
+            self.free_memory(
+                &EvictionRun { limit, spares_cold_keys, propagator, ..EvictionRun::new(engine, config, now_ms) },
+                excess,
+            )
         };
         if result == EvictionResult::Failed {
             let imports = &engine.cluster.imports;
@@ -258,6 +263,11 @@ impl Evictor {
                     result = EvictionResult::Failed;
                     break;
                 }
+                // The other keys can be too rare for a sample, or the memory can belong to requests.
+                Err(_) if run.spares_cold_keys && freed < required_bytes => {
+                    result = EvictionResult::Failed;
+                    break;
+                }
                 Err(no_key_result) => {
                     result = no_key_result;
                     break;
@@ -301,7 +311,13 @@ impl Evictor {
     }
 }
 
-impl EvictionRun<'_> {
+impl<'a> EvictionRun<'a> {
+    /// Returns a run for `maxmemory` that propagates nothing.
+    fn new(engine: &'a Engine, config: &'a Config, now_ms: u64) -> EvictionRun<'a> {
+        let clock = engine.keyspace.access_clock(now_ms);
+        EvictionRun { limit: Limit::Memory, spares_cold_keys: false, engine, config, propagator: None, now_ms, clock }
+    }
+
     fn is_volatile(&self) -> bool {
         is_volatile(self.config.maxmemory_policy)
     }
@@ -314,6 +330,7 @@ impl EvictionRun<'_> {
     #[inline]
     fn score(&self, entry: StoredEntry<'_>) -> Option<u64> {
         match self.config.maxmemory_policy {
+            _ if self.spares_cold_keys && entry.is_cold() => None,
             MaxmemoryPolicy::VolatileTtl => Some(u64::MAX - entry.expiry_ms()?),
             _ if self.is_volatile() && entry.expiry_ms().is_none() => None,
             _ if self.is_random() => Some(0),

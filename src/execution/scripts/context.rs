@@ -14,6 +14,7 @@ use crate::cluster::topology::SlotOwner;
 use crate::config::Config;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::locks::slot_reservations::SlotReservation;
+use crate::engine::memory::cooling;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::replication::local_sender;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
@@ -331,6 +332,10 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
     fn prepare_write(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         if self.busy_script.as_ref().is_some_and(|busy_script| !busy_script.begin_write()) {
             return Err(CallResult::Interrupted(Interrupt::Killed));
+        }
+        // An edited value stays in memory until a checkpoint, which waits for the script.
+        if self.cx.keyspace.has_loaded_values && cooling::is_overfull(self.cx.engine(), self.cx.config()) {
+            return Err(self.refuse_command(Some(command), Refusal::OutOfMemory.into()));
         }
         if let Err(refusal) = log_space::reserve_for_request(self.cx, command, args) {
             let error = effects::log_stopped_error(self.cx, refusal);

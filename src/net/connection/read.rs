@@ -8,7 +8,10 @@ use tokio::io::ReadBuf;
 
 use super::Connection;
 use crate::engine::Worker;
+use crate::engine::memory::cooling;
+use crate::execution::delays::NEEDS_IMAGES;
 use crate::net::worker::{self, WorkerShared};
+use crate::store::shared_string::SHARED_BYTES_MIN;
 
 /// Space after a large argument for the rest of its request, such as the options of SET.
 const OPTIONS_BYTES: usize = 128;
@@ -53,6 +56,10 @@ impl Connection {
             return result.map_ok(|()| count > 0);
         }
         // Read the missing part of the incomplete request into `input`.
+        if self.must_leave_input_in_socket(&shared.executor.worker) {
+            self.set_delay(cx, shared, Some(NEEDS_IMAGES));
+            return Poll::Ready(Ok(true));
+        }
         self.reserve_input(self.needed);
         let result = self.socket.poll_read_append(cx, &mut self.input);
         let free_bytes = self.input.capacity() - self.input.len();
@@ -71,6 +78,14 @@ impl Connection {
             self.check_query_buffer(shared);
         }
         result.map_ok(|count| count > 0)
+    }
+
+    /// With tiering, a large request gets no buffer while writes wait and the memory is full. Many writers would exceed it.
+    fn must_leave_input_in_socket(&self, worker: &Worker) -> bool {
+        self.needed >= SHARED_BYTES_MIN
+            && self.input.capacity() < self.needed
+            && worker.effect_sink().is_some_and(|sink| sink.is_running())
+            && cooling::lacks_room_for_request(&worker.engine, worker.config(), self.needed as u64)
     }
 
     /// Makes space for `needed` bytes in `input`, because growing in steps would copy the bytes again and again. Reserving

@@ -57,7 +57,8 @@ impl Connection {
     #[inline]
     fn keep_rest(&mut self, cx: &Context<'_>, shared: &WorkerShared, data: &[u8], result: &RunResult) {
         if self.session.close_mode == CloseMode::KeepOpen && result.consumed < data.len() {
-            if result.needed >= SHARED_BYTES_MIN {
+            // With tiering, the next read checks the memory first.
+            if result.needed >= SHARED_BYTES_MIN && !shared.executor.worker.config().tiering {
                 self.reserve_input(result.needed);
             }
             self.input.extend_from_slice(&data[result.consumed..]);

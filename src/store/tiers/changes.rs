@@ -28,6 +28,7 @@ pub(in crate::store) enum Write {
 pub(in crate::store) struct OpenValues {
     keys: SmallVec<[Fingerprint; 2]>,
     swaps: Vec<(DbIndex, DbIndex)>,
+    flushed_cold_bytes: u64,
 }
 
 impl<'k> SlotGuard<'k> {
@@ -64,7 +65,7 @@ impl<'k> SlotGuard<'k> {
         let entry = self.db_or_empty(db).entry(at).0;
         if entry.is_cold() {
             if matches!(write, Write::Whole | Write::Removal) {
-                tiers.slot(id).count(&tiers.usage, db, Usage::of_cold(entry.position()), Usage::default());
+                tiers.slot(id).count(&tiers.usage, db, Usage::of_cold(entry.key(), entry.position()), Usage::default());
             }
             return false;
         }
@@ -106,12 +107,30 @@ impl<'k> SlotGuard<'k> {
 
     pub(in crate::store) fn before_taken_db(&mut self, db: DbIndex) {
         if let Some((tiers, id)) = self.tiers_and_id() {
-            tiers.slot(id).remove_db(&tiers.usage, db);
+            let cold_bytes = tiers.slot(id).remove_db(&tiers.usage, db).cold_bytes;
+            if cold_bytes > 0 {
+                self.open_values().flushed_cold_bytes += cold_bytes;
+            }
         }
     }
 
-    pub(super) fn has_open_swaps(&self) -> bool {
-        self.changed_keys.as_ref().is_some_and(|changes| !changes.open_values.swaps.is_empty())
+    /// Returns the length of the cold values that a flush has removed under this lock.
+    pub fn flushed_cold_bytes(&self) -> u64 {
+        self.changed_keys.as_ref().map_or(0, |changes| changes.open_values.flushed_cold_bytes)
+    }
+
+    /// Returns the number that a database had when the slot was locked.
+    pub(super) fn number_before_swaps(&self, db: DbIndex) -> DbIndex {
+        let swaps = self.changed_keys.iter().flat_map(|changes| changes.open_values.swaps.iter().rev());
+        swaps.fold(db, |db, &(first, second)| {
+            if db == first {
+                second
+            } else if db == second {
+                first
+            } else {
+                db
+            }
+        })
     }
 
     /// Must be called if the open changes are undone.
@@ -142,7 +161,7 @@ impl<'k> SlotGuard<'k> {
     }
 
     /// Gives the open changes their stamps.
-    pub(in crate::store) fn close_values(&self, OpenValues { keys, swaps }: &OpenValues) {
+    pub(in crate::store) fn close_values(&self, OpenValues { keys, swaps, .. }: &OpenValues) {
         let Some((tiers, id)) = self.tiers_and_id() else { return };
         let (mut tier, sequence) = (tiers.slot(id), self.sequence());
         keys.iter().for_each(|key| tier.close(*key, sequence));

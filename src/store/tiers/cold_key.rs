@@ -16,7 +16,7 @@ const HAS_EXPIRY: u8 = 1 << 7;
 pub struct ColdKey<'a> {
     pub key: &'a [u8],
     pub(in crate::store) value_type: ValueType,
-    /// Those of the entry with the value.
+    /// The encoding bits that the entry has while its value is in memory.
     pub(in crate::store) encoding_bits: u8,
     pub(in crate::store) expiry_ms: Option<u64>,
     pub(in crate::store) position: Position,
@@ -55,7 +55,7 @@ impl SlotGuard<'_> {
         let (keyspace, (tiers, id)) = (self.keyspace, self.tiers_and_id().expect("only tiering reads summaries"));
         let (hash, mut db) = (keyspace.hasher().hash(cold.key), self.db_mut(index));
         drop(db.find(hash, cold.key).map(|at| db.remove(at)));
-        tiers.slot(id).count(&tiers.usage, index, Usage::default(), Usage::of_cold(cold.position));
+        tiers.slot(id).count(&tiers.usage, index, Usage::default(), Usage::of_cold(cold.key, cold.position));
         db.insert(hash, Entry::new_cold(cold, lru));
         cold.expiry_ms.into_iter().for_each(|expiry_ms| keyspace.update_earliest_expiry(expiry_ms));
     }

@@ -18,6 +18,10 @@ use crate::store::{DbIndex, Encoding, Entry, EntryRef, Keyspace, SlotGuard, Stor
 /// [`Tiers::read_all`] reads two images together if at most this many bytes are between them.
 const GAP_BYTES_MAX: u64 = 32 << 10;
 const WINDOW_BYTES_MAX: u64 = 1 << 20;
+/// A large collection of short members needs about this many times the length of its image.
+const LARGE_GROWTH_FACTOR: u64 = 5;
+/// The memory that a planned read needs.
+const READ_BYTES: u64 = 192;
 
 /// One version of the slot logs. Its disk space is not reused while it exists.
 pub trait ImageLogs: Send + Sync {
@@ -36,6 +40,8 @@ pub struct ColdValue {
     epoch: u64,
     logs: Arc<dyn ImageLogs>,
     began: Ticks,
+    /// Estimate for the memory of the value, and of its read.
+    pub memory_bytes: u64,
 }
 
 /// The value of a [`ColdValue`], on its way back to its key.
@@ -83,7 +89,10 @@ impl Tiers {
     pub fn cold_value(&self, slot: SlotId, db: DbIndex, StoredEntry(entry): StoredEntry<'_>) -> Option<ColdValue> {
         let tier = entry.is_cold().then(|| self.slot(slot))?;
         let (entry, logs) = (entry.clone_with_key(entry.key(), entry.lru()), self.logs_of(&tier));
-        Some(ColdValue { slot, db, entry, epoch: tier.epoch, logs, began: clock::ticks() })
+        let is_large = !entry.view().is_string() && entry.view().cold_encoding() == Encoding::Large;
+        let value_bytes = entry.view().position().bytes() * if is_large { LARGE_GROWTH_FACTOR } else { 1 };
+        let memory_bytes = value_bytes.min(self.limits.value_bytes_max as u64) + READ_BYTES;
+        Some(ColdValue { slot, db, entry, epoch: tier.epoch, logs, began: clock::ticks(), memory_bytes })
     }
 
     fn report(&self, value: &ColdValue, reason: &str) -> UnreadableValue {
@@ -172,7 +181,7 @@ impl SlotGuard<'_> {
         }
         entry.complete_from(cold.0);
         let (cursor, bytes) = (self.cursor_of(db, cold.0), entry.view().memory_bytes() as u32);
-        tier.count(&tiers.usage, db, Usage::of_cold(position), Usage::default());
+        tier.count(&tiers.usage, db, Usage::of_cold(cold.key(), position), Usage::default());
         // A value that is now packed can be too short for a resident.
         if tiers.limits.is_long_enough(entry.view()) {
             tier.update(&tiers.usage, cursor, |_| Some(Resident::Clean { position, bytes }));

@@ -61,10 +61,11 @@ impl SlotGuard<'_> {
             keyspace.notify(id, self, &Change::Key { db, hash: key.hash() });
         }
         let warm = self.db_or_empty(db).entry(at).0;
+        let usage = Usage::of_cold(warm.key(), position);
         let cold = Entry::new_cold(ColdKey::of(warm, position), warm.lru());
         lazyfree::free_entry(RemovedEntry(self.db_mut(db).exchange(at, cold)));
         let mut tier = tiers.slot(id);
         tier.update(&tiers.usage, cursor, |_| None);
-        tier.count(&tiers.usage, db, Usage::default(), Usage::of_cold(position));
+        tier.count(&tiers.usage, db, Usage::default(), usage);
     }
 }

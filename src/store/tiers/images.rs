@@ -67,9 +67,9 @@ impl SlotGuard<'_> {
         }
     }
 
-    /// Returns the images of the cold and the clean values. Returns none if databases were swapped under this lock.
+    /// Returns the images of the cold and the clean values. Each has the database from before the swaps under this lock.
     pub fn unchanged_images(&self) -> Vec<Image> {
-        let Some((tiers, id)) = self.tiers_and_id().filter(|_| !self.has_open_swaps()) else { return Vec::new() };
+        let Some((tiers, id)) = self.tiers_and_id() else { return Vec::new() };
         let (hasher, mut images) = (self.keyspace.hasher(), Vec::new());
         for (index, db) in self.dbs().filter(|(_, db)| !db.is_empty()) {
             let mut cursor = 0;
@@ -85,10 +85,11 @@ impl SlotGuard<'_> {
                 images.push(Image { db, key, position });
             }
         }
+        images.iter_mut().for_each(|image| image.db = self.number_before_swaps(image.db));
         images
     }
 
-    /// Must be called at the moment that a new base shows.
+    /// Forgets earlier swaps of databases. Call it under the same slot lock that begins a new base.
     pub fn begin_base(&mut self) {
         if let Some((tiers, id)) = self.tiers_and_id() {
             tiers.slot(id).base_numbers.clear();
@@ -118,7 +119,8 @@ impl SlotGuard<'_> {
         let mut tier = tiers.slot(id);
         for (db, at, old, new) in moves {
             self.db_mut(db).set_position(at, new);
-            tier.count(&tiers.usage, db, Usage::of_cold(old), Usage::of_cold(new));
+            let key = self.db_or_empty(db).entry(at).key();
+            tier.count(&tiers.usage, db, Usage::of_cold(key, old), Usage::of_cold(key, new));
         }
         for (cursor @ Cursor(db, key), resident) in Vec::from_iter(tier.residents_from(Cursor::default())) {
             if let Resident::Clean { position, bytes } = resident {

@@ -98,7 +98,7 @@ impl TierLimits {
         self.value_bytes_min == 0
     }
 
-    /// Only a change of the value changes the result. So no other value needs a lookup among the residents.
+    /// Returns false if the value is too short to be a resident. The result changes only if the value changes.
     fn is_long_enough(self, entry: EntryRef<'_>) -> bool {
         entry.is_large() || entry.value().len() >= self.value_bytes_min
     }
@@ -113,7 +113,8 @@ impl TierLimits {
         self.is_long_enough(entry)
             && can_be_cold(entry.value_type())
             && !has_background_work()
-            && entry.memory_bytes() <= self.value_bytes_max
+            // APPEND leaves spare capacity in a string, which a load does not restore.
+            && if entry.is_string() { entry.value().len() } else { entry.memory_bytes() } <= self.value_bytes_max
     }
 }
 
@@ -155,7 +156,7 @@ pub struct Tiers {
     /// Memory of the values that the running checkpoint has made clean, and of the edited ones that it has left out.
     pub cleaned_bytes: AtomicU64,
     pub edited_bytes: AtomicU64,
-    /// The holder of such a lock takes no other lock.
+    /// The tiering state of each slot. While a thread holds one of these locks, it must not lock a slot.
     slots: Box<[Mutex<SlotTier>]>,
     usage: SharedUsage,
     /// The slots that may have clean values.

@@ -9,6 +9,8 @@ use crate::store::DbIndex;
 
 /// The stamp of a change whose slot is still locked.
 pub(super) const OPEN: u64 = u64::MAX;
+/// The memory of a cold entry and of its place in the table, without its key.
+const COLD_ENTRY_BYTES: u64 = 32;
 
 /// A value in memory that can become cold. `bytes` is its memory.
 #[derive(Clone, Copy)]
@@ -65,6 +67,8 @@ usage! {
     /// Number of values in all three states.
     keys,
     cold_keys,
+    /// Estimated memory of the cold entries.
+    cold_key_bytes,
     /// Memory of the values without an image.
     changed_bytes,
     /// Memory that cooling can free at once.
@@ -76,8 +80,9 @@ usage! {
 }
 
 impl Usage {
-    pub(super) fn of_cold(position: Position) -> Usage {
-        Usage { keys: 1, cold_keys: 1, cold_bytes: position.bytes(), image_bytes: position.bytes(), ..Usage::default() }
+    pub(super) fn of_cold(key: &[u8], position: Position) -> Usage {
+        let (cold_key_bytes, bytes) = (COLD_ENTRY_BYTES + key.len() as u64, position.bytes());
+        Usage { keys: 1, cold_keys: 1, cold_key_bytes, cold_bytes: bytes, image_bytes: bytes, ..Usage::default() }
     }
 
     fn of_resident(resident: Option<Resident>) -> Usage {
@@ -187,11 +192,13 @@ impl SlotTier {
         stamps.chain([&mut self.swap_stamp])
     }
 
-    pub fn remove_db(&mut self, total: &SharedUsage, index: DbIndex) {
-        if let Ok(at) = self.dbs.binary_search_by_key(&index, |db| db.index) {
-            total.add(Usage::default().combine(self.dbs.remove(at).usage, u64::wrapping_sub));
-            self.epoch += 1;
-        }
+    /// Returns the sums that the database had.
+    pub fn remove_db(&mut self, total: &SharedUsage, index: DbIndex) -> Usage {
+        let Ok(at) = self.dbs.binary_search_by_key(&index, |db| db.index) else { return Usage::default() };
+        let usage = self.dbs.remove(at).usage;
+        total.add(Usage::default().combine(usage, u64::wrapping_sub));
+        self.epoch += 1;
+        usage
     }
 
     pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex) {

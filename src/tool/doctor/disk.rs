@@ -91,6 +91,17 @@ fn examine(config: &Config, dir: &Path, next_step: &str) -> io::Result<Vec<Findi
             relocate("a larger disk"),
         ),
     ];
+    if config.tiering && config.tiering_max_bytes > 0 {
+        let (total_mb, needed_mb) =
+            (Disk::read_only(dir)?.total_bytes()? >> 20, (config.tiering_max_bytes >> 20) * 5 / 2);
+        let finding =
+            Finding::new("disk-size", format!("It has {total_mb} MB, and tiering-max-bytes needs {needed_mb} MB."));
+        findings.push(finding.warn_if(
+            total_mb < needed_mb,
+            "The disk can be full before keys are evicted.",
+            relocate("a larger disk"),
+        ));
+    }
     // The measurement must not take the last space from a running server, or exceed a limit of this process.
     let file_bytes_max = rustix::process::getrlimit(rustix::process::Resource::Fsize).current.unwrap_or(u64::MAX);
     if free_mb < FREE_MB_MIN || file_bytes_max >> 20 < TEST_MB {

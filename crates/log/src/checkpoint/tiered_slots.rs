@@ -198,7 +198,7 @@ pub fn append_images(
 }
 
 impl Checkpointer {
-    /// Extends the summaries that are due, and reads about `bytes_max` for that. Returns true if some may be left.
+    /// Extends the summaries that are due. Stops after about `bytes_max` bytes of slot logs, and then returns true.
     pub fn summarize(&mut self, bytes_max: u64, pacer: &mut dyn Pacer) -> io::Result<bool> {
         let Some(tiered) = self.rules.tiered_slots.as_deref() else { return Ok(false) };
         let mut batch = self.tablespace.start_batch();
@@ -208,7 +208,6 @@ impl Checkpointer {
             let log = version.slot_log(*slot);
             log.bytes - log.summarized().bytes >= due_bytes
                 && (tiered.is_eager() || tiered.image_bytes(*slot) >= log.bytes / IMAGE_DIVISOR)
-                && !self.waiting_bases.contains_key(slot)
         };
         let slots = SlotId::all().skip(self.next_summary).chain(SlotId::all().take(self.next_summary));
         let due = Vec::from_iter(slots.filter(is_due));

@@ -177,14 +177,7 @@ mod tests {
     /// Evicts up to `count` keys, and returns their number.
     fn evict(engine: &Engine, policy: MaxmemoryPolicy, count: usize) -> usize {
         let (config, now_ms) = (Config { maxmemory_policy: policy, ..Config::default() }, clock::unix_ms());
-        let run = EvictionRun {
-            limit: super::super::Limit::Memory,
-            engine,
-            config: &config,
-            propagator: None,
-            now_ms,
-            clock: engine.keyspace.access_clock(now_ms),
-        };
+        let run = EvictionRun::new(engine, &config, now_ms);
         let (mut sampler, mut events) = (Sampler::default(), BackgroundEvents::new(engine, &config));
         random::seed_this_thread(1);
         let chosen = (0..20 * count).map(|_| sampler.choose_key(&run));
@@ -201,20 +194,7 @@ mod tests {
         let result_of = |maxmemory_policy, excess| {
             let (config, now_ms) =
                 (Config { maxmemory_policy, maxmemory: 8000, ..Config::default() }, clock::unix_ms());
-            let evict = || {
-                let clock = engine.keyspace.access_clock(now_ms);
-                Evictor::default().free_memory(
-                    &EvictionRun {
-                        limit: super::super::Limit::Memory,
-                        engine,
-                        config: &config,
-                        propagator: None,
-                        now_ms,
-                        clock,
-                    },
-                    excess,
-                )
-            };
+            let evict = || Evictor::default().free_memory(&EvictionRun::new(engine, &config, now_ms), excess);
             std::thread::scope(|scope| scope.spawn(evict).join().unwrap())
         };
         assert_eq!(result_of(MaxmemoryPolicy::VolatileLru, 1000), EvictionResult::Running);
@@ -232,15 +212,7 @@ mod tests {
         let config = Config { maxmemory_policy: MaxmemoryPolicy::VolatileLru, maxmemory: 80_000, ..Config::default() };
         let evict = || {
             let now_ms = clock::unix_ms();
-            let clock = engine.keyspace.access_clock(now_ms);
-            let run = EvictionRun {
-                limit: super::super::Limit::Memory,
-                engine,
-                config: &config,
-                propagator: None,
-                now_ms,
-                clock,
-            };
+            let run = EvictionRun::new(engine, &config, now_ms);
             Evictor::default().free_memory(&run, 40_000)
         };
         assert_eq!(std::thread::scope(|scope| scope.spawn(evict).join().unwrap()), EvictionResult::Failed);
@@ -254,19 +226,11 @@ mod tests {
             let mut server = TestServer::new();
             server.run("SET key value EX 1000");
             let (engine, now_ms) = (&*server.engine, clock::unix_ms());
-            let clock = engine.keyspace.access_clock(now_ms);
             let slot = engine.keyspace.lock(SlotId::of_key(b"key"));
             let start = std::sync::Barrier::new(2);
             std::thread::scope(|scope| {
                 let eviction = scope.spawn(|| {
-                    let run = EvictionRun {
-                        limit: super::super::Limit::Memory,
-                        engine,
-                        config: &config,
-                        propagator: None,
-                        now_ms,
-                        clock,
-                    };
+                    let run = EvictionRun::new(engine, &config, now_ms);
                     start.wait();
                     let started = clock::ticks();
                     let result = Evictor::default().free_memory(&run, 2);
