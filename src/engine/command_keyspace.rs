@@ -152,8 +152,8 @@ pub struct CommandKeyspace<'a> {
     pub ignores_values: bool,
     /// Length of the cold values that were read under the locks, and not released.
     loaded_bytes: u32,
-    /// True if the command has read a cold value under its locks.
-    pub has_loaded_values: bool,
+    /// Like `loaded_bytes`, since the start of the command.
+    pub total_loaded_bytes: u32,
 }
 
 impl<'a> CommandKeyspace<'a> {
@@ -190,7 +190,7 @@ impl<'a> CommandKeyspace<'a> {
             removed_empty_key: false,
             ignores_values: false,
             loaded_bytes: 0,
-            has_loaded_values: false,
+            total_loaded_bytes: 0,
         }
     }
 

@@ -17,7 +17,7 @@ use super::registry::Command;
 use super::spec::{IGNORES_VALUES, RUNS_QUEUE, USES_HOLD};
 use crate::engine::cold_reads::ColdReads;
 use crate::engine::command_keyspace::{KeyLocation, Rerun};
-use crate::engine::memory::cooling::REQUEST_DIVISOR;
+use crate::engine::memory::cooling::{self, REQUEST_DIVISOR};
 use crate::engine::{CommandKeyspace, Session, Worker};
 use crate::store::tiers::Tiers;
 use crate::store::{DbIndex, Keyspace};
@@ -99,6 +99,18 @@ impl Cx<'_> {
             self.keyspace.slots.rerun = Some(Rerun::ColdValues);
         }
         must_wait
+    }
+
+    /// Fails if the command has read many cold values under its locks, and its edits of them fill the memory.
+    #[inline]
+    pub(super) fn check_loaded_values(&self) -> Result<(), Refusal> {
+        let is_much =
+            |bytes: u32| self.engine().keyspace.tiers().is_some_and(|it| bytes as usize > it.limits.value_bytes_max);
+        let is_too_much = self.keyspace.total_loaded_bytes > 0
+            && is_much(self.keyspace.total_loaded_bytes)
+            && !self.session.must_obey()
+            && cooling::stays_overfull(self.engine(), self.config());
+        if is_too_much { Err(Refusal::OutOfMemory) } else { Ok(()) }
     }
 }
 

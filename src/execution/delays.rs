@@ -18,7 +18,7 @@ use crate::base::clock;
 use crate::engine::clients::pause::PauseKind;
 use crate::engine::clients::session::SpaceWait;
 use crate::engine::locks::lock_timeout;
-use crate::engine::memory::cooling::ImageNeed;
+use crate::engine::memory::cooling::{self, ImageNeed};
 use crate::engine::persistence_state::{SPACE_WAIT_MS_MAX, restriction};
 use crate::engine::{Session, Worker};
 
@@ -157,12 +157,18 @@ impl BatchRunner<'_> {
     /// Returns a delay if checkpoints or the cluster bus are behind, or if the slots are reserved for other clients.
     #[cold]
     fn delay_by_restriction(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
-        if !request.has_valid_arity() || request.is_for_queue(session) {
+        if !request.has_valid_arity() {
             return None;
         }
-        let restrictions = self.engine.persistence.restrictions();
-        if restrictions & restriction::NEEDS_IMAGES != 0 && self.must_wait_for_images(session, request) {
+        let (restrictions, is_for_queue) = (self.engine.persistence.restrictions(), request.is_for_queue(session));
+        // Many clients could fill the memory with their queues while each EXEC waits.
+        if restrictions & restriction::NEEDS_IMAGES != 0
+            && self.must_wait_for_images(session, request)
+            && (!is_for_queue || cooling::lacks_room_for_request(self.engine, self.worker.config(), 0))
+        {
             return Some(NEEDS_IMAGES);
+        } else if is_for_queue {
+            return None;
         }
         // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
         // work.

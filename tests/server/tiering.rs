@@ -326,6 +326,8 @@ fn a_request_cannot_load_more_than_the_memory_but_a_script_can_read_it() {
     let script =
         format!("local n = 0 for i = 0, {KEY_COUNT} - 1, 2 do n = n + redis.call('strlen', 'k' .. i) end return n");
     assert_eq!(client.command(&["EVAL", &script, "0"]), Reply::Integer(KEY_COUNT as i64 / 2 * VALUE_BYTES as i64));
+    // Now the memory is full of clean values.
+    assert_has_all(&server, 0);
     let edit = format!("for i = 1, {KEY_COUNT} - 1, 2 do redis.call('hset', 'k' .. i, 'g', 1) end");
     assert!(client.command(&["EVAL", &edit, "0"]).error().starts_with("OOM"));
     assert_has_all(&server, 0);
@@ -371,6 +373,40 @@ fn indexes_find_cold_documents() {
     check(&mut client, "FT.AGGREGATE i blue LOAD 1 @t => [:1 [\"t\" \"blue shoes\"]]");
     assert_eq!(number(&mut client, "tiering_blocking_reads"), 0);
     check(&mut server.kill_and_restart(&directory, EAGER_TIERING).client(), query);
+}
+
+#[test]
+fn a_cache_with_an_index_evicts_its_oldest_documents() {
+    const COUNT: u64 = 6000;
+    let server = Server::start_with(&["--tiering", "yes", "--maxmemory", "24mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    check(&mut client, "FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 4096 DISTANCE_METRIC L2");
+    for key in 0..COUNT {
+        let line = format!("HSET d{key} v {}", format!("{key:08}").repeat(2048));
+        wait_until("there is room", || !client.run(&line).is_error());
+    }
+    assert!(number(&mut client, "evicted_keys") > 0);
+    let newest: String = (COUNT - 100..COUNT).map(|key| format!(" d{key}")).collect();
+    assert!(matches!(client.run(&format!("EXISTS{newest}")), Reply::Integer(50..)));
+}
+
+#[test]
+fn queued_writes_wait_while_the_memory_is_full() {
+    let (server, text) = (Server::start_with(LIMITED), "v".repeat(10_000));
+    write_all(&server, 0);
+    std::thread::scope(|scope| {
+        for writer in 0..40 {
+            let (mut client, text) = (server.client(), &text);
+            scope.spawn(move || {
+                for _ in 0..5 {
+                    check(&mut client, "MULTI");
+                    (0..50).for_each(|key| check(&mut client, &format!("SET w{writer}:{key} {text} => +QUEUED")));
+                    assert!(!client.run("EXEC").is_error());
+                }
+            });
+        }
+    });
+    assert_has_all(&server, 0);
 }
 
 #[test]

@@ -65,11 +65,9 @@ impl<'a> SortPattern<'a> {
     ) -> Result<Option<Vec<u8>>, ReplyError> {
         let value = self.look_up(cx, item)?;
         *copied_bytes += value.as_ref().map_or(0, Vec::len);
-        // With tiering, the values can be larger than the memory.
-        if cx.config().tiering
-            && !cx.session.must_obey()
-            && *copied_bytes as u64 > cx.config().maxmemory / REQUEST_DIVISOR
-        {
+        // With tiering, the copies of cold values can be larger than the memory.
+        let cold_bytes = u64::from(cx.keyspace.total_loaded_bytes).min(*copied_bytes as u64);
+        if cold_bytes > 0 && cold_bytes > cx.config().maxmemory / REQUEST_DIVISOR && !cx.session.must_obey() {
             return Err(Refusal::OutOfMemory.into());
         }
         cx.reply.check_room(*copied_bytes).map(|()| value)

@@ -18,7 +18,7 @@ impl CommandKeyspace<'_> {
         let slot = self.slots.slot(location.slot);
         if let Some(position) = slot.db_or_empty(self.db).entry(at).position().filter(|_| !self.ignores_values) {
             slot.warm(self.db, at);
-            self.has_loaded_values = true;
+            self.total_loaded_bytes = self.total_loaded_bytes.saturating_add(position.bytes() as u32);
             self.loaded_bytes = self.loaded_bytes.saturating_add(position.bytes() as u32);
         }
     }

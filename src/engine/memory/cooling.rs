@@ -124,10 +124,10 @@ pub fn freeable_bytes(engine: &Engine) -> u64 {
     engine.keyspace.tiers().map(Tiers::usage).map_or(0, |usage| usage.changed_bytes + usage.clean_bytes)
 }
 
-/// Returns true if the memory would clearly exceed `maxmemory` even without the clean values.
-pub fn is_overfull(engine: &Engine, config: &Config) -> bool {
-    let clean_bytes = engine.keyspace.tiers().map_or(0, |tiers| tiers.usage().clean_bytes);
-    counted_bytes(engine).saturating_sub(clean_bytes) > config.maxmemory + config.maxmemory / WAIT_DIVISOR
+/// Cools the values in unlocked slots. Returns true if the memory then still clearly exceeds its limit.
+pub fn stays_overfull(engine: &Engine, config: &Config) -> bool {
+    Cooler::default().run(engine, config);
+    counted_bytes(engine) > limit_bytes(engine, config) + config.maxmemory / WAIT_DIVISOR
 }
 
 /// Returns true if writes wait for a checkpoint, and the buffer for a further request does not fit until then.
@@ -151,8 +151,8 @@ pub struct Cooler {
 }
 
 impl Cooler {
-    /// Cools values if the memory is above its limit. Returns the memory that will soon be free without evictions. The
-    /// caller must hold no slot.
+    /// Cools values if the memory is above its limit. Returns the memory that will soon be free without evictions. It
+    /// skips locked slots.
     pub fn run(&mut self, engine: &Engine, config: &Config) -> u64 {
         let Some(tiers) = engine.keyspace.tiers() else { return 0 };
         let mut used_bytes = counted_bytes(engine);

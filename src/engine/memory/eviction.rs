@@ -33,6 +33,7 @@ use crate::engine::propagation::feeds::Propagator;
 use crate::engine::state::Engine;
 use crate::store::access_clock::{AccessClock, ClockFormat, LfuConfig};
 use crate::store::eviction_pool::EvictionCandidate;
+use crate::store::indexer::INDEXED_DB;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::{DbRef, Keyspace, StoredEntry};
 
@@ -330,7 +331,13 @@ impl<'a> EvictionRun<'a> {
     #[inline]
     fn score(&self, entry: StoredEntry<'_>) -> Option<u64> {
         match self.config.maxmemory_policy {
-            _ if self.spares_cold_keys && entry.is_cold() => None,
+            // The eviction of an indexed key also frees memory of the index.
+            _ if self.spares_cold_keys
+                && entry.is_cold()
+                && !self.engine.keyspace.may_index(INDEXED_DB, entry.key()) =>
+            {
+                None
+            }
             MaxmemoryPolicy::VolatileTtl => Some(u64::MAX - entry.expiry_ms()?),
             _ if self.is_volatile() && entry.expiry_ms().is_none() => None,
             _ if self.is_random() => Some(0),

@@ -14,7 +14,6 @@ use crate::cluster::topology::SlotOwner;
 use crate::config::Config;
 use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::locks::slot_reservations::SlotReservation;
-use crate::engine::memory::cooling;
 use crate::engine::propagation::effect::Effect;
 use crate::engine::replication::local_sender;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
@@ -28,7 +27,7 @@ use crate::execution::redirect::{self, Unserved};
 use crate::execution::registry::Command;
 use crate::execution::replication::copy_check;
 use crate::execution::slot_locks::check_refused_slots;
-use crate::execution::spec::{SCANS_SLOTS, WRITE};
+use crate::execution::spec::{REMOVES, SCANS_SLOTS, WRITE};
 use crate::execution::spread::Needs;
 use crate::execution::{Refusal, effects, log_space, statistics};
 use crate::resp::reply::ReplyFits;
@@ -334,8 +333,10 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             return Err(CallResult::Interrupted(Interrupt::Killed));
         }
         // An edited value stays in memory until a checkpoint, which waits for the script.
-        if self.cx.keyspace.has_loaded_values && cooling::is_overfull(self.cx.engine(), self.cx.config()) {
-            return Err(self.refuse_command(Some(command), Refusal::OutOfMemory.into()));
+        if !command.has(REMOVES)
+            && let Err(refusal) = self.cx.check_loaded_values()
+        {
+            return Err(self.refuse_command(Some(command), refusal.into()));
         }
         if let Err(refusal) = log_space::reserve_for_request(self.cx, command, args) {
             let error = effects::log_stopped_error(self.cx, refusal);
