@@ -165,7 +165,8 @@ def run_hot_keys(both: list[Contender], _key_count: int, _data_bytes: int, secon
     options = ("--keys", 10 * HOT_KEYS, "--pipeline", 16)
     for one in both:
         one.measure(*options, "--mix", "set", "--operations", 10 * HOT_KEYS, "--order", "sequential")
-    compare("GET of hot keys, pipeline 16", both, lambda one: one.measure(*options, "--seconds", seconds), 2 * ROUNDS + 1)
+    reads = (*options, "--seconds", seconds)
+    compare("GET of hot keys, pipeline 16", both, lambda one: one.measure(*reads), 2 * ROUNDS + 1)
 
 
 def run_strings(both: list[Contender], key_count: int, data_bytes: int, seconds: float) -> None:
@@ -191,7 +192,7 @@ def run_strings(both: list[Contender], key_count: int, data_bytes: int, seconds:
     writes = ("--mix", "set", "--pipeline", 16, "--seconds", TIMEOUT_S, "--operations", key_count)
     def bytes_beside_values() -> int:
         names = ("used_memory", "tiering_changed_bytes", "tiering_clean_bytes")
-        used, changed, clean = (int(both[0].server.client.info(name, "everything")) for name in names)
+        used, changed, clean = (int(str(both[0].server.client.info(name, "everything"))) for name in names)
         return used - changed - clean
 
     empty_bytes = bytes_beside_values()
@@ -207,7 +208,11 @@ def run_strings(both: list[Contender], key_count: int, data_bytes: int, seconds:
 
 
 # For each kind of data: its measurements, the number of values in a key, and the second server.
-KINDS = {"strings": (run_strings, 1, "Kvrocks"), "hashes": (run_hashes, 3, "Kvrocks"), "hot": (run_hot_keys, 1, "untiered")}
+KINDS = {
+    "strings": (run_strings, 1, "Kvrocks"),
+    "hashes": (run_hashes, 3, "Kvrocks"),
+    "hot": (run_hot_keys, 1, "untiered"),
+}
 
 
 def main() -> None:
