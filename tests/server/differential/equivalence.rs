@@ -184,10 +184,7 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         // Each server draws the levels of the elements.
         (b"VINFO", _, _) if !tested.is_error() && !oracle.is_error() => {
-            // The id counts all sets that a process has decoded. With tiering, it also decodes them for its summaries.
-            let id = if std::env::var_os("CAIRN_TEST_TIERING").is_some() { "vset-uid" } else { "" };
-            let comparable = |reply| without_field(&without_field(reply, "max-level"), id);
-            comparable(tested) == comparable(oracle)
+            without_field(tested, "max-level") == without_field(oracle, "max-level")
         }
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
