@@ -91,7 +91,7 @@ struct Queue {
 
 impl ColdReaders {
     pub fn new(workers: usize) -> ColdReaders {
-        // The disk stays busy while some threads decode their values.
+        // Two more threads than workers, so that some can read while others decode their values.
         let (threads_max, (queue, reading_bytes)) = (workers + 2, Default::default());
         ColdReaders { pool: Pool::new(threads_max), threads_max, queue, reading_bytes }
     }
@@ -150,7 +150,7 @@ pub struct ColdReads {
     results: Arc<Results>,
     /// The number of commands that the client had run when its last reads began.
     began_at: u64,
-    /// The number of times that reads have begun since then.
+    /// How often the client has waited for reads since it had run `began_at` commands.
     wait_count: u32,
 }
 

@@ -152,7 +152,7 @@ pub struct CommandKeyspace<'a> {
     pub ignores_values: bool,
     /// Length of the cold values that were read under the locks, and not released.
     loaded_bytes: u32,
-    /// Like `loaded_bytes`, since the start of the command.
+    /// Length of all cold values that the command has read under its locks, including released ones.
     pub total_loaded_bytes: u32,
 }
 

@@ -26,7 +26,8 @@ use crate::store::{DbIndex, Keyspace};
 const READ_AHEAD_BYTES_MAX: u64 = 1 << 20;
 /// Time after which a request tries again, if too many bytes were being read.
 const RETRY_MS: u64 = 1;
-/// A value can become cold while the request waits for others. SORT waits for its key, and then for those of its patterns.
+/// A request waits for reads at most this many times. One wait may not be enough: a value can become cold meanwhile,
+/// and SORT learns the keys of its patterns only after it has read its own key.
 const WAITS_MAX: u32 = 3;
 
 /// Returns the keys of a call whose values its handler or an index reads.
@@ -77,7 +78,7 @@ pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), No
     }
     match loader.finish(cx) {
         Outcome::Waits => Err(NotRun::Delayed(DelayReason::ColdValues)),
-        // A part cannot be refused after it is prepared.
+        // A shard must commit a prepared transaction, so these messages are never refused.
         Outcome::TooLarge if !cx.session.must_obey() && !cx.command.has(USES_HOLD) => {
             Err(NotRun::Refused(Refusal::OutOfMemory))
         }
@@ -86,9 +87,9 @@ pub(super) fn load_for_request(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), No
 }
 
 impl Cx<'_> {
-    /// For a handler that has computed names of keys, and has changed nothing yet. Returns true if it must return at once.
-    /// It then runs again, with the values of these keys in memory. A command of the primary never runs twice, because
-    /// each run is relayed.
+    /// Loads keys whose names a handler has computed. The handler must not have changed anything yet. If this returns
+    /// true, the handler must return at once, and runs again when the values are in memory. A command from the primary
+    /// never waits here, because each run would add it to the replication stream.
     pub fn awaits_values(&mut self, keys: impl Iterator<Item = Vec<u8>>) -> bool {
         let can_rerun = !self.denies_blocking() && !self.session.must_obey();
         let Some(tiers) = self.keyspace.shared_keyspace().tiers().filter(|_| can_rerun) else { return false };

@@ -52,7 +52,7 @@ pub(super) fn store_journal(
     batch.publish(batch.journal_bounds().clone(), &mut || ())
 }
 
-/// The state of the load of one slot.
+/// Loads one slot.
 pub(super) struct TieredLoader<'a> {
     engine: &'a Engine,
     tiers: &'a Tiers,

@@ -165,7 +165,7 @@ pub struct CheckpointOutcome {
     pub problems: Vec<SlotProblem>,
     /// Time of the oldest base that waits. The next checkpoint with a later `keep_from_ms` compacts its slot.
     pub waiting_base_ms: Option<u64>,
-    /// True if the compaction of all slots has stopped, because writes wait. The next such checkpoint continues it.
+    /// True if `compact_all` has paused, because writes wait. The next checkpoint with `compact_all` continues it.
     pub has_paused_compaction: bool,
 }
 
@@ -430,7 +430,7 @@ impl Checkpointer {
             options.segments.iter().filter(|segment| !blocked_segments.contains(&segment.number())).cloned().collect();
         tiered_slots::publish(&mut batch, source.journal_bounds(&releasable), tiered, images, pacer)?;
         outcome.releasable_segments = releasable;
-        // After a problem, the caller does not continue.
+        // After a problem, the caller runs no further round. So the next compaction must begin at slot 0.
         if let Some(index) = paused_at.filter(|_| outcome.problems.is_empty()) {
             (self.next_compaction, outcome.has_paused_compaction) = (index, true);
         }

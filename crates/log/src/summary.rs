@@ -27,7 +27,7 @@ const SHRINK_FACTOR_MIN: u64 = 3;
 
 /// An item of the history of a slot, as a start reads it.
 pub enum StartItem<'a> {
-    /// A record, and its offset if it was read from the slot log.
+    /// A record with its offset in the slot log. A record from the summary or the journal has no offset.
     Record(Record<'a>, Option<u64>),
     /// Each argument of this record is a cold key. [`TieredSlots::describe_image`] has written it.
     Keys(Record<'a>),
@@ -172,7 +172,7 @@ pub(super) struct Summarizer<'a, 't> {
     pub batch: &'a mut SlotLogBatch<'t>,
     pub tiered: &'a dyn TieredSlots,
     pub pacer: &'a mut dyn Pacer,
-    /// The bytes of slot logs that may still be read.
+    /// The summarizer stops after it has read this many more bytes of slot logs.
     pub left_bytes: u64,
     pub buffer: Vec<u8>,
 }

@@ -330,7 +330,8 @@ fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResu
     let mut items = read_items(cx, args[1], &mut request)?;
     let reads_weights = !request.unsorted && request.by_pattern.is_some();
     if !request.unsorted {
-        // A rerun after the lookups for BY would repeat their events. So a LIMIT leaves the values for GET unloaded.
+        // A wait after the lookups for BY would repeat their keyspace events. So the values for GET are loaded now,
+        // unless a LIMIT selects only some items. Then they are read under the lock.
         let gets = if request.range(items.len()).len() == items.len() { &request.get_patterns[..] } else { &[] };
         if reads_weights && cx.awaits_values(keys_for(request.by_pattern.iter().chain(gets), &items)) {
             return Ok(());

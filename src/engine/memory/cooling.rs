@@ -7,7 +7,7 @@
 //! ```
 //! Keys are evicted only if neither cooling nor a checkpoint can free the memory.
 //!
-//! The data always fills its limit. So if the process nears the limit of its container, a part of `maxmemory` is *withheld*.
+//! If the process nears the limit of its container, cooling keeps a part of `maxmemory` free. This part is *withheld*.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -138,7 +138,7 @@ pub fn lacks_room_for_request(engine: &Engine, config: &Config, bytes: u64) -> b
         && counted_bytes(engine) + bytes > limit_bytes(engine, config) + tiers.usage().clean_bytes
 }
 
-/// Returns true if the cold keys use so little memory that evicting them would only lose their values.
+/// Returns true if the cold keys use little memory. Evicting them would then lose much data, and free little memory.
 pub(super) fn has_few_cold_keys(engine: &Engine, config: &Config) -> bool {
     engine.keyspace.tiers().is_some_and(|tiers| tiers.usage().cold_key_bytes < config.maxmemory / COLD_KEYS_DIVISOR)
 }

@@ -264,7 +264,7 @@ impl Evictor {
                     result = EvictionResult::Failed;
                     break;
                 }
-                // The other keys can be too rare for a sample, or the memory can belong to requests.
+                // The samples had no key that may be evicted. Far above the limit, writes must then be refused.
                 Err(_) if run.spares_cold_keys && freed < required_bytes => {
                     result = EvictionResult::Failed;
                     break;

@@ -80,7 +80,8 @@ impl Connection {
         result.map_ok(|count| count > 0)
     }
 
-    /// With tiering, a large request gets no buffer while writes wait and the memory is full. Many writers would exceed it.
+    /// With tiering, a large request gets no buffer while writes wait and the memory is full. Otherwise the buffers of
+    /// many writers would exceed the memory.
     fn must_leave_input_in_socket(&self, worker: &Worker) -> bool {
         self.needed >= SHARED_BYTES_MIN
             && self.input.capacity() < self.needed

@@ -114,7 +114,7 @@ impl<'k> SlotGuard<'k> {
         }
     }
 
-    /// Returns the length of the cold values that a flush has removed under this lock.
+    /// Returns the length of the cold values that FLUSHDB or FLUSHALL has removed since the slot was locked.
     pub fn flushed_cold_bytes(&self) -> u64 {
         self.changed_keys.as_ref().map_or(0, |changes| changes.open_values.flushed_cold_bytes)
     }

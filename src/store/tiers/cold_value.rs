@@ -40,7 +40,7 @@ pub struct ColdValue {
     epoch: u64,
     logs: Arc<dyn ImageLogs>,
     began: Ticks,
-    /// Estimate for the memory of the value, and of its read.
+    /// Estimated memory of the loaded value, plus `READ_BYTES`.
     pub memory_bytes: u64,
 }
 
