@@ -252,10 +252,9 @@ impl ClusterState {
 
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
         assert!(!self.election.is_asking(), "one election runs at a time");
-        // A primary that moves a slot may have taken the next epoch just before it failed. Its successor must have a
-        // higher epoch.
-        let is_moving = self.is_primary_importing() || self.move_records().next().is_some();
-        self.current_epoch = self.current_epoch.saturating_add(if is_moving { 2 } else { 1 });
+        // The primary may have taken the next epoch just before it failed, for a move or after a collision. Its
+        // successor must have a higher epoch.
+        self.current_epoch = self.current_epoch.saturating_add(2);
         self.changes.config = true;
         let (epoch, now_ms) = (self.current_epoch, self.environment.now_ms);
         let longest_ms = (self.settings.node_timeout_ms * 2).max(RETRY_MS_MIN);

@@ -295,7 +295,7 @@ impl ClusterState {
             }
             self.read_handover(header, extensions);
         }
-        self.resolve_epoch_collision(sender);
+        self.resolve_epoch_collision(sender, header);
         self.read_gossip(sender, gossip);
         self.read_view_of_primary(sender, header, gossip);
         self.forget_as_told(extensions);

@@ -17,12 +17,22 @@ const CONNECT_TIMEOUT_MS: u64 = 1000;
 /// Time until a machine notices that its peer has closed a connection, if the network between them is interrupted.
 const CLOSE_TIMEOUT_MS: u64 = 60_000;
 const LATENCY_MS: u64 = 2;
+/// When the network works again, the messages of a closed connection arrive after this time.
+const RETRANSMISSION_MS: u64 = 1200;
 /// Number of machines that use the real wire format. Messages between the other machines are only cloned. Encoding
 /// stores the last heartbeats of each connection, which needs too much memory in a large cluster.
 pub const ENCODING_MACHINES: usize = 10;
 
 /// One end of a connection: a machine, and the id of the connection in its process.
 pub type End = (MachineId, LinkId);
+
+/// The stalled messages of a connection that the sender has closed. Its kernel still tries to deliver them.
+struct Orphan {
+    from: MachineId,
+    to: End,
+    closed_ms: u64,
+    messages: Vec<Message>,
+}
 
 #[derive(Default)]
 pub struct Network {
@@ -37,6 +47,7 @@ pub struct Network {
     pub latencies_ms: BTreeMap<(MachineId, MachineId), u64>,
     /// Messages that wait until the network works again. The key is the sending end of the connection.
     stalled: BTreeMap<End, Vec<Message>>,
+    orphans: Vec<Orphan>,
     /// Time when the last message of a connection arrives. Later messages must not arrive earlier.
     arrivals_ms: BTreeMap<End, u64>,
     heartbeats: BTreeMap<End, ShortHeartbeats>,
@@ -79,7 +90,10 @@ impl World {
     pub(super) fn run_link_task(&mut self, id: MachineId, task: LinkTask) {
         match task {
             LinkTask::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
-            LinkTask::Disconnect(link) => self.close((id, link)),
+            LinkTask::Disconnect(link) => {
+                self.keep_orphan((id, link));
+                self.close((id, link));
+            }
             LinkTask::Send { links, message } => {
                 self.check_vote(id, &message);
                 self.send_message(id, &links, &message);
@@ -115,6 +129,12 @@ impl World {
         self.schedule(latency_ms, Event::Input(from.0, Input::Connected(from.1)));
     }
 
+    fn keep_orphan(&mut self, end: End) {
+        let Some(to) = self.network.peers.get(&end).copied().filter(|to| self.is_cut(end.0, to.0)) else { return };
+        let messages = self.network.stalled.remove(&end).unwrap_or_default();
+        self.network.orphans.push(Orphan { from: end.0, to, closed_ms: self.now_ms, messages });
+    }
+
     /// Closes a connection at one end. The other end notices this later.
     fn close(&mut self, end: End) {
         let Some(peer) = self.network.peers.remove(&end) else { return };
@@ -135,6 +155,7 @@ impl World {
 
     /// Closes all connections of a machine.
     pub fn close_all(&mut self, id: MachineId) {
+        self.network.orphans.retain(|orphan| orphan.from != id && orphan.to.0 != id);
         let first = (id, LinkId { number: 0, is_inbound: false });
         let ends: Vec<End> =
             self.network.peers.range(first..).map(|(end, _)| *end).take_while(|end| end.0 == id).collect();
@@ -190,16 +211,31 @@ impl World {
         }
     }
 
+    fn arrival(&self, from: MachineId, to: End, message: Message) -> Event {
+        let peer = PeerAddress { remote_ip: self.machines[from].ip.clone(), local_ip: self.machines[to.0].ip.clone() };
+        Event::Input(to.0, Input::Received { link: to.1, message: Box::new(message), peer })
+    }
+
     fn deliver(&mut self, from: End, to: End, message: Message) {
-        let peer =
-            PeerAddress { remote_ip: self.machines[from.0].ip.clone(), local_ip: self.machines[to.0].ip.clone() };
         let latency_ms = self.network.latency_ms(from.0, to.0);
         let random_ms = self.rng.below(latency_ms + 1);
         let earliest_ms = self.network.arrivals_ms.get(&from).copied().unwrap_or(0);
         let at_ms = (self.now_ms + latency_ms + random_ms).max(earliest_ms);
         self.network.arrivals_ms.insert(from, at_ms);
-        let input = Input::Received { link: to.1, message: Box::new(message), peer };
-        self.schedule(at_ms - self.now_ms, Event::Input(to.0, input));
+        self.schedule(at_ms - self.now_ms, self.arrival(from.0, to, message));
+    }
+
+    /// Delivers the messages and the end of the connection, unless the receiver gives up the connection first.
+    fn deliver_orphan(&mut self, Orphan { from, to, closed_ms, messages }: Orphan) {
+        if self.now_ms + RETRANSMISSION_MS >= closed_ms + CLOSE_TIMEOUT_MS {
+            return;
+        }
+        for message in messages {
+            self.schedule(RETRANSMISSION_MS, self.arrival(from, to, message));
+        }
+        for input in [Input::EndOfStream(to.1), Input::Disconnected { link: to.1, refused: false }] {
+            self.schedule(RETRANSMISSION_MS, Event::Input(to.0, input));
+        }
     }
 
     /// Ends all interruptions. The messages that were stalled arrive now.
@@ -214,5 +250,6 @@ impl World {
                 messages.into_iter().for_each(|message| self.deliver(from, to, message));
             }
         }
+        std::mem::take(&mut self.network.orphans).into_iter().for_each(|orphan| self.deliver_orphan(orphan));
     }
 }

@@ -1,6 +1,7 @@
 //! The tests of clusters, and what they have in common.
 
 mod atomic_moves;
+mod epochs;
 mod failovers;
 mod joining;
 mod large_clusters;
