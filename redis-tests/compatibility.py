@@ -16,10 +16,10 @@ result is expected here, too. Some tests are adapted for other reasons. All of t
 `redis-tests/expectations.py`.
 
 `make group-suite` runs the same tests through the `standalone-port` of a replica in a [group](failover.md). It leaves out the units that
-start their own cluster or failover, and 27 tests of one process. `redis-tests/group-skip.txt` has their reasons.
+start their own cluster or failover, and 26 tests of one process. `redis-tests/group-skip.txt` has their reasons.
 
 `make shard-suite` runs them through the `standalone-port` of three [shards](shards.md), without any rule. **2,161 tests pass, which is 92 % of
-the 2,340 that a group passes.** About 70 of the others inspect one process. About 110 do not pass because shards differ from one server:
+the 2,341 that a group passes.** About 70 of the others inspect one process. About 110 do not pass because shards differ from one server:
 mostly in replicas outside of the cluster (about 50), undeclared keys of scripts (about 25), SLOWLOG, the limits of clients, tracking and ACL.
 The run leaves out both kinds. `redis-tests/shard-skip.txt` lists them in two parts, with their reasons.
 """

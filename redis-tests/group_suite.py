@@ -52,6 +52,15 @@ OUTSIDE_REPLICAS = {
 }
 # These units measure the memory of a few keys. The growing backlog of a primary with a replica would add up to 1 MB.
 UNIT_DIRECTIVES = {unit: [["repl-backlog-size", "16384"]] for unit in ("unit/maxmemory", "unit/memefficiency")}
+# These lines of unit/maxmemory compare `used_memory` with the limit. A primary with a replica can hold a further block of
+# its backlog, which does not count for eviction.
+LIMIT_LINES = (180, 189, 199, 212, 221, 238, 254, 268, 282)
+COUNTED_MEMORY = """
+proc counted_memory {} {
+    set info [r info memory]
+    expr {[getInfoProperty $info used_memory] - [getInfoProperty $info mem_not_counted_for_evict]}
+}
+"""
 # The primary of a cluster asks its replicas for acknowledgements at any time. The tests of the stream pass over that.
 STREAM_HOOK = """
 rename read_from_replication_stream read_any_stream_command
@@ -110,15 +119,20 @@ def prepare(lane, layout):
     with (lane / "tests" / "support" / "server.tcl").open("a") as starter:
         starter.write(f"\nset ::cluster_layout {layout}{HOOKS}")
     helper = lane / "tests" / "test_helper.tcl"
-    helper.write_text(helper.read_text().replace(NEXT_PROCEDURE, STREAM_HOOK + NEXT_PROCEDURE))
+    helper.write_text(helper.read_text().replace(NEXT_PROCEDURE, STREAM_HOOK + COUNTED_MEMORY + NEXT_PROCEDURE))
     for unit, numbers in OUTSIDE_REPLICAS.items():
-        path = lane / "tests" / f"{unit}.tcl"
-        lines = path.read_text().split("\n")
-        for number in numbers:
-            if "start_server" not in lines[number - 1]:
-                sys.exit(f"redis-tests: line {number} of {unit} starts no server")
-            lines[number - 1] = lines[number - 1].replace("start_server", "start_single_server")
-        path.write_text("\n".join(lines))
+        replace_in_lines(lane, unit, numbers, "start_server", "start_single_server")
+    replace_in_lines(lane, "unit/maxmemory", LIMIT_LINES, "[s used_memory]", "[counted_memory]")
+
+
+def replace_in_lines(lane: Path, unit: str, numbers: tuple[int, ...], old: str, new: str) -> None:
+    path = lane / "tests" / f"{unit}.tcl"
+    lines = path.read_text().split("\n")
+    for number in numbers:
+        if old not in lines[number - 1]:
+            sys.exit(f"redis-tests: line {number} of {unit} does not have {old}")
+        lines[number - 1] = lines[number - 1].replace(old, new)
+    path.write_text("\n".join(lines))
 
 
 class Cluster:
