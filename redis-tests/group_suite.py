@@ -61,6 +61,9 @@ proc counted_memory {} {
     expr {[getInfoProperty $info used_memory] - [getInfoProperty $info mem_not_counted_for_evict]}
 }
 """
+# This line of unit/shutdown follows a shutdown that has failed. By then, a shard has closed its idle clients.
+LINE_AFTER_SHUTDOWN = 92
+RECONNECT = "wait_for_condition 50 100 {![catch reconnect]} else {fail {no new connection}}"
 # The primary of a cluster asks its replicas for acknowledgements at any time. The tests of the stream pass over that.
 STREAM_HOOK = """
 rename read_from_replication_stream read_any_stream_command
@@ -123,6 +126,8 @@ def prepare(lane, layout):
     for unit, numbers in OUTSIDE_REPLICAS.items():
         replace_in_lines(lane, unit, numbers, "start_server", "start_single_server")
     replace_in_lines(lane, "unit/maxmemory", LIMIT_LINES, "[s used_memory]", "[counted_memory]")
+    if layout == "shards":
+        replace_in_lines(lane, "unit/shutdown", (LINE_AFTER_SHUTDOWN,), "catch", f"{RECONNECT}; catch")
 
 
 def replace_in_lines(lane: Path, unit: str, numbers: tuple[int, ...], old: str, new: str) -> None:

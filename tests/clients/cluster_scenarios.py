@@ -209,7 +209,7 @@ SCENARIOS = {
 ERRORS = {
     # go-redis reports a failed primary in its own words.
     "down": r"(?i)cluster ?down|not online: slot \d+ master .* is fail",
-    "moved": r"MOVED|ASK|TTL exhausted|redirections|No more cluster attempts",
+    "moved": r"MOVED|ASK|TTL exhausted|redirections",
     "timeout": r"(?i)timed? ?out|deadline",
     "connection": r"(?i)refused|reset|closed|broken pipe|EOF|connect",
 }

@@ -129,7 +129,9 @@ public class ClusterLoad {
                 Thread.sleep(20);
             } catch (Exception error) {
                 failures++;
-                print(Map.of("time", now(), "operation", operation, "text", error.toString()));
+                // If Jedis gives up after several attempts, only the suppressed exception has the reason.
+                String reason = error.getSuppressed().length > 0 ? " " + error.getSuppressed()[0] : "";
+                print(Map.of("time", now(), "operation", operation, "text", error + reason));
                 pauseAfterError();
             }
         }
