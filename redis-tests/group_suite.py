@@ -52,8 +52,8 @@ OUTSIDE_REPLICAS = {
 }
 # These units measure the memory of a few keys. The growing backlog of a primary with a replica would add up to 1 MB.
 UNIT_DIRECTIVES = {unit: [["repl-backlog-size", "16384"]] for unit in ("unit/maxmemory", "unit/memefficiency")}
-# These lines of unit/maxmemory compare `used_memory` with the limit. A primary with a replica can hold a further block of
-# its backlog, which does not count for eviction.
+# These lines of unit/maxmemory compare `used_memory` with the limit. A primary with a replica can hold a further
+# block of its backlog, which does not count for eviction.
 LIMIT_LINES = (180, 189, 199, 212, 221, 238, 254, 268, 282)
 COUNTED_MEMORY = """
 proc counted_memory {} {
