@@ -22,6 +22,9 @@ start their own cluster or failover, and 26 tests of one process. `redis-tests/g
 the 2,341 that a group passes.** About 70 of the others inspect one process. About 110 do not pass because shards differ from one server:
 mostly in replicas outside of the cluster (about 50), undeclared keys of scripts (about 25), SLOWLOG, the limits of clients, tracking and ACL.
 The run leaves out both kinds. `redis-tests/shard-skip.txt` lists them in two parts, with their reasons.
+
+`redis-tests/group_suite.py` adapts some more tests for these two runs. In a group, the tests of `maxmemory` leave out
+the memory that does not count for eviction. With shards, one test connects again after a failed shutdown.
 """
 
 

@@ -252,8 +252,8 @@ impl ClusterState {
 
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
         assert!(!self.election.is_asking(), "one election runs at a time");
-        // The primary may have taken the next epoch just before it failed, for a move or after a collision. Its
-        // successor must have a higher epoch.
+        // Skip one epoch, because the primary may have taken it just before it failed. A primary does this when it
+        // moves a slot or resolves a collision. The new primary must have a higher epoch.
         self.current_epoch = self.current_epoch.saturating_add(2);
         self.changes.config = true;
         let (epoch, now_ms) = (self.current_epoch, self.environment.now_ms);

@@ -33,11 +33,14 @@ impl ClusterState {
     }
 
     /// If two primaries have the same epoch, the primary with the lower id takes a new epoch. A replaced primary
-    /// must not do this, because it would take back its slots. With `replica-acks`, the voters confirm only one primary
-    /// of a shard. So this one does not wait for the other, whatever its id is.
+    /// must not do this, because it would take back its slots.
+    ///
+    /// With `replica-acks`, the voters confirm only one primary in each shard. If both primaries are in the same shard,
+    /// the confirmed primary takes the new epoch, even if it has the higher id.
     pub(super) fn resolve_epoch_collision(&mut self, sender: NodeKey, header: &Header) {
         let (myself, other) = (self.myself(), self.node(sender));
-        // A late heartbeat can make a replica look like a primary. Its known epoch is then the one of its own primary.
+        // A late heartbeat can make a replica look like a primary. The stored epoch of a replica is the epoch of its
+        // primary, so the two would seem to collide.
         let is_late = header.config_epoch < other.config_epoch;
         let collides = myself.is_primary() && other.is_primary() && myself.config_epoch == other.config_epoch;
         let is_my_turn = myself.id < other.id || self.needs_acks() && myself.shard_id == other.shard_id;

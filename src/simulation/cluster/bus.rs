@@ -17,7 +17,7 @@ const CONNECT_TIMEOUT_MS: u64 = 1000;
 /// Time until a machine notices that its peer has closed a connection, if the network between them is interrupted.
 const CLOSE_TIMEOUT_MS: u64 = 60_000;
 const LATENCY_MS: u64 = 2;
-/// When the network works again, the messages of a closed connection arrive after this time.
+/// Time from the repair of the network until the stalled messages of a closed connection arrive.
 const RETRANSMISSION_MS: u64 = 1200;
 /// Number of machines that use the real wire format. Messages between the other machines are only cloned. Encoding
 /// stores the last heartbeats of each connection, which needs too much memory in a large cluster.
@@ -26,7 +26,7 @@ pub const ENCODING_MACHINES: usize = 10;
 /// One end of a connection: a machine, and the id of the connection in its process.
 pub type End = (MachineId, LinkId);
 
-/// The stalled messages of a connection that the sender has closed. Its kernel still tries to deliver them.
+/// The stalled messages of a connection that the sender has closed. The sender's kernel still tries to deliver them.
 struct Orphan {
     from: MachineId,
     to: End,
@@ -225,7 +225,7 @@ impl World {
         self.schedule(at_ms - self.now_ms, self.arrival(from.0, to, message));
     }
 
-    /// Delivers the messages and the end of the connection, unless the receiver gives up the connection first.
+    /// Delivers the messages, and then closes the connection. Does nothing if the receiver reaches its timeout first.
     fn deliver_orphan(&mut self, Orphan { from, to, closed_ms, messages }: Orphan) {
         if self.now_ms + RETRANSMISSION_MS >= closed_ms + CLOSE_TIMEOUT_MS {
             return;

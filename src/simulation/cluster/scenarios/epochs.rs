@@ -1,4 +1,4 @@
-//! The epochs of a replaced primary and of its successor, in a group whose first primary is machine 0.
+//! Tests that a new primary gets a higher epoch than the primary that it replaces. Machine 0 is the first primary.
 
 use super::replica_acks::{cluster_with, cut, heal};
 use super::{cases, first_slot, is_replica};
