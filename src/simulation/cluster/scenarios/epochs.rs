@@ -1,7 +1,7 @@
 //! Tests that a new primary gets a higher epoch than the primary that it replaces. Machine 0 is the first primary.
 
 use super::replica_acks::{cluster_with, cut, heal};
-use super::{cases, first_slot, is_replica};
+use super::{cases, first_slot, is_replica, successor};
 use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::simulation::cluster::world::{MachineId, World, config};
@@ -21,9 +21,16 @@ fn hide_new_epoch(world: &mut World) {
 }
 
 fn wait_for_successor(world: &mut World) -> MachineId {
-    let successor = |world: &World| world.writer(first_slot()).filter(|id| *id != 0);
     world.run_until(20_000, |world| successor(world).is_some());
     successor(world).unwrap()
+}
+
+/// Returns a group with `replica-acks` whose first primary is cut off, and its new primary.
+fn group_after_partition(seed: u64) -> (World, MachineId) {
+    let mut world = group(seed, 1);
+    cut(&mut world, 0, [1, 2]);
+    let successor = wait_for_successor(&mut world);
+    (world, successor)
 }
 
 fn assert_old_primary_follows(world: &mut World, successor: MachineId) {
@@ -36,9 +43,7 @@ fn assert_old_primary_follows(world: &mut World, successor: MachineId) {
 #[test]
 fn a_late_heartbeat_of_the_old_primary_is_no_collision() {
     for seed in cases(6, 0..40) {
-        let mut world = group(seed, 1);
-        cut(&mut world, 0, [1, 2]);
-        let successor = wait_for_successor(&mut world);
+        let (mut world, successor) = group_after_partition(seed);
         let epoch = world.state(successor).my_epoch();
         assert_old_primary_follows(&mut world, successor);
         assert_eq!(world.state(successor).my_epoch(), epoch, "seed {seed}");
@@ -58,9 +63,7 @@ fn the_winner_of_an_election_outranks_an_epoch_that_it_has_not_seen() {
 #[test]
 fn the_confirmed_primary_ends_a_collision_in_its_shard() {
     for seed in cases(6, 0..40) {
-        let mut world = group(seed, 1);
-        cut(&mut world, 0, [1, 2]);
-        let successor = wait_for_successor(&mut world);
+        let (mut world, successor) = group_after_partition(seed);
         let epoch = world.state(successor).my_epoch();
         world.administer(0, |state| {
             state.learn_epoch(epoch - 1);

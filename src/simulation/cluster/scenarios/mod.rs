@@ -31,6 +31,11 @@ fn first_slot() -> SlotId {
     SlotId::new(0).expect("a slot")
 }
 
+/// Returns the machine that accepts writes for slot 0 in place of machine 0.
+fn successor(world: &World) -> Option<MachineId> {
+    world.writer(first_slot()).filter(|id| *id != 0)
+}
+
 fn is_replica(world: &World, id: MachineId) -> bool {
     world.read(id, |state| state.myself().is_replica()) == Some(true)
 }

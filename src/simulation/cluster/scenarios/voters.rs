@@ -5,7 +5,7 @@ use super::replica_acks::{
     assert_all_served, assert_first_key_refused, cluster_with, cut, heal, may_lose_writes, random_fault,
     run_until_next_fault, start_all,
 };
-use super::{cases, first_slot};
+use super::{cases, first_slot, successor};
 use crate::cluster::admin::FailoverMode;
 use crate::config::Config;
 use crate::persistence::simulation::seeds::run_seeds;
@@ -26,7 +26,7 @@ fn group(seed: u64, timeout_ms: u64) -> World {
 }
 
 fn failover_ms(world: &mut World) -> u64 {
-    world.run_until(60_000, |world| world.writer(first_slot()).is_some_and(|id| id != 0))
+    world.run_until(60_000, |world| successor(world).is_some())
 }
 
 /// Returns true if all voters run.
