@@ -1,9 +1,11 @@
 //! The rules that must hold after each event, and the state that all machines must reach after the last failure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::cluster::message::{Body, Message, message_flag};
 use crate::cluster::position::ShardData;
 use crate::cluster::{ClusterState, NodeId};
@@ -30,6 +32,8 @@ struct Record {
     is_in_handover: bool,
     /// The offset at the last check of the keys.
     checked_offset: Option<u64>,
+    /// The slots that the machine claimed at the last search for its rivals.
+    slots: Arc<SlotSet>,
 }
 
 pub struct Checks {
@@ -100,16 +104,20 @@ impl World {
         self.ids().find(|id| self.accepts_writes_to(*id, slot))
     }
 
-    /// Updates `rivals` with the machines that claim a slot of machine `id`. Called after each change of its slots.
+    /// Updates `rivals` with the machines that claim a slot of machine `id`. Called after each change of its topology.
     pub(super) fn find_rivals(&mut self, id: MachineId) {
-        self.checks.rivals.retain(|(one, other)| ![*one, *other].contains(&id));
-        let slots_of = |id: MachineId| self.read(id, |state| state.myself().slots.clone());
-        let Some(mine) = slots_of(id).filter(|slots| !slots.is_empty()) else { return };
-        assert_eq!(self.read(id, |state| state.myself().is_primary()), Some(true), "the replica {id} owns slots");
-        let others = self.ids().filter(|other| *other != id);
-        let rivals = others.filter(|other| slots_of(*other).is_some_and(|slots| slots.intersects(&mine)));
-        let rivals: Vec<_> = rivals.map(|other| (id, other)).collect();
-        self.checks.rivals.extend(rivals);
+        let mine = self.read(id, |state| state.myself().slots.clone()).unwrap_or_default();
+        let is_primary = self.read(id, |state| state.myself().is_primary()) == Some(true);
+        assert!(mine.is_empty() || is_primary, "the replica {id} owns slots");
+        let Checks { records, rivals, .. } = &mut self.checks;
+        // While a cluster starts, the topology of each machine changes once for each other machine.
+        if records[id].slots == mine {
+            return;
+        }
+        rivals.retain(|(one, other)| ![*one, *other].contains(&id));
+        let others = (0..records.len()).filter(|other| *other != id && records[*other].slots.intersects(&mine));
+        rivals.extend(others.map(|other| (id, other)));
+        records[id].slots = mine;
     }
 
     /// Panics if two nodes accept writes for one slot.
