@@ -24,8 +24,7 @@ mostly in replicas outside of the cluster (about 50), undeclared keys of scripts
 The run leaves out both kinds. `redis-tests/shard-skip.txt` lists them in two parts, with their reasons.
 
 `redis-tests/group_suite.py` adapts some more tests for these two runs. In a group, the tests of `maxmemory` leave out
-the memory that does not count for eviction, and take the lowest of five readings. The tests of memory efficiency run
-their load once before they measure it. With shards, one test connects again after a failed shutdown.
+the memory that does not count for eviction. With shards, one test connects again after a failed shutdown.
 """
 
 

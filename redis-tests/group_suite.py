@@ -54,21 +54,13 @@ OUTSIDE_REPLICAS = {
 UNIT_DIRECTIVES = {unit: [["repl-backlog-size", "16384"]] for unit in ("unit/maxmemory", "unit/memefficiency")}
 # These lines of unit/maxmemory compare `used_memory` with the limit. A primary with a replica can hold a further
 # block of its backlog, which does not count for eviction.
-LIMIT_LINES = (180, 189, 212, 221, 254, 268)
-# These lines check the limit after the last write. If that write begins a block, 16 KB of the block count. One command
-# has too little time to evict that much, so the check reads the memory five times.
-CHECK_LINES = (199, 238, 282)
+LIMIT_LINES = (180, 189, 199, 212, 221, 238, 254, 268, 282)
 COUNTED_MEMORY = """
 proc counted_memory {} {
     set info [r info memory]
     expr {[getInfoProperty $info used_memory] - [getInfoProperty $info mem_not_counted_for_evict]}
 }
-proc settled_memory {} {tcl::mathfunc::min {*}[lmap reading {1 2 3 4 5} {counted_memory}]}
 """
-# This line of unit/memefficiency measures the memory of 10,000 keys. Under the first pipeline, the forwarding socket
-# of the primary gets a buffer of up to 512 KB, and keeps it. So the same pipeline runs once before the measurement.
-EFFICIENCY_LINE = 33
-WARM_UP = "test_memory_efficiency $size_range"
 # This line of unit/shutdown follows a shutdown that has failed. By then, a shard has closed its idle clients.
 LINE_AFTER_SHUTDOWN = 92
 RECONNECT = "wait_for_condition 50 100 {![catch reconnect]} else {fail {no new connection}}"
@@ -134,9 +126,6 @@ def prepare(lane, layout):
     for unit, numbers in OUTSIDE_REPLICAS.items():
         replace_in_lines(lane, unit, numbers, "start_server", "start_single_server")
     replace_in_lines(lane, "unit/maxmemory", LIMIT_LINES, "[s used_memory]", "[counted_memory]")
-    replace_in_lines(lane, "unit/maxmemory", CHECK_LINES, "[s used_memory]", "[settled_memory]")
-    if layout == "group":
-        replace_in_lines(lane, "unit/memefficiency", (EFFICIENCY_LINE,), "set efficiency", f"{WARM_UP}; set efficiency")
     if layout == "shards":
         replace_in_lines(lane, "unit/shutdown", (LINE_AFTER_SHUTDOWN,), "catch", f"{RECONNECT}; catch")
 
