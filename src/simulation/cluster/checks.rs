@@ -32,7 +32,7 @@ struct Record {
     is_in_handover: bool,
     /// The offset at the last check of the keys.
     checked_offset: Option<u64>,
-    /// The slots that the machine claimed at the last search for its rivals.
+    /// The slots that the machine claimed at the last call of `find_rivals`.
     slots: Arc<SlotSet>,
 }
 
@@ -110,7 +110,7 @@ impl World {
         let is_primary = self.read(id, |state| state.myself().is_primary()) == Some(true);
         assert!(mine.is_empty() || is_primary, "the replica {id} owns slots");
         let Checks { records, rivals, .. } = &mut self.checks;
-        // While a cluster starts, the topology of each machine changes once for each other machine.
+        // Most changes of the topology do not change these slots. In a large cluster, the search is slow.
         if records[id].slots == mine {
             return;
         }

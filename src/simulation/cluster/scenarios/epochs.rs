@@ -25,7 +25,7 @@ fn wait_for_successor(world: &mut World) -> MachineId {
     successor(world).unwrap()
 }
 
-/// Returns a group with `replica-acks` whose first primary is cut off, and its new primary.
+/// Creates a group with `replica-acks`, and cuts off its primary. Returns the group and the new primary.
 fn group_after_partition(seed: u64) -> (World, MachineId) {
     let mut world = group(seed, 1);
     cut(&mut world, 0, [1, 2]);
