@@ -21,7 +21,7 @@ use crate::base::memory::{self, Gauge};
 const STEP_BYTES: u64 = 16 << 10;
 /// A smaller job waits only if the budget is full. On the thread of a query, which can be a worker, it never waits.
 const SMALL_JOB_BYTES: u64 = 1 << 20;
-/// Jobs that run together take at most this part of the budget.
+/// Jobs that run together take at most this part of the budget. One job at a time can grow beyond it, and runs to its end.
 const PARALLEL_DIVISOR: u64 = 3;
 const WRITER_WAIT: Duration = Duration::from_millis(1);
 
@@ -45,8 +45,8 @@ pub(super) struct WorkMemory {
     leased_bytes: AtomicI64,
     held: Mutex<(Lease, Gauge)>,
     jobs: Mutex<Jobs>,
-    job_paused: Condvar,
-    /// A job holds this lock while it waits for memory. So later jobs cannot overtake it.
+    job_ended: Condvar,
+    /// A new job holds this lock while it waits for memory. So later jobs cannot overtake it.
     turn: Mutex<()>,
 }
 
@@ -55,6 +55,8 @@ pub(super) struct WorkMemory {
 struct Jobs {
     /// The number of jobs that have memory, and do not wait for more.
     running: usize,
+    /// The number of jobs that have memory, and wait for more. New jobs wait for them.
+    paused: usize,
     bytes: u64,
 }
 
@@ -69,7 +71,7 @@ struct JobLease<'a> {
 
 impl WorkMemory {
     pub fn new(budget: &Arc<Budget>) -> Arc<WorkMemory> {
-        let (waste_bytes, raw_bytes, retired_bytes, leased_bytes, jobs, job_paused, turn) = Default::default();
+        let (waste_bytes, raw_bytes, retired_bytes, leased_bytes, jobs, job_ended, turn) = Default::default();
         let (held, budget) = (Mutex::new((budget.empty_lease(), Gauge::default())), budget.clone());
         Arc::new(WorkMemory {
             budget,
@@ -79,7 +81,7 @@ impl WorkMemory {
             leased_bytes,
             held,
             jobs,
-            job_paused,
+            job_ended,
             turn,
         })
     }
@@ -101,7 +103,7 @@ impl WorkMemory {
     pub fn wait_for_running_job(&self) {
         let mut jobs = self.jobs.lock();
         if jobs.running > 0 && self.pressure() == Pressure::Full {
-            self.job_paused.wait_for(&mut jobs, WRITER_WAIT);
+            self.job_ended.wait_for(&mut jobs, WRITER_WAIT);
         }
     }
 
@@ -160,15 +162,19 @@ impl JobLease<'_> {
             self.lease.resize(bytes);
             return true;
         }
-        self.pause();
-        let (_turn, mut jobs) = (memory.turn.lock(), memory.jobs.lock());
+        let is_new = self.counted_bytes == 0;
+        let (_turn, mut jobs) = (is_new.then(|| memory.turn.lock()), memory.jobs.lock());
+        // The only running job keeps the lock until it runs again. Otherwise the paused jobs would grow in turns.
+        jobs.running -= usize::from(!is_new);
+        jobs.paused += usize::from(!is_new);
         let fits = loop {
             let total_bytes = jobs.bytes - self.counted_bytes + bytes;
             let may_run = jobs.running == 0 || total_bytes <= memory.budget.capacity_bytes() / PARALLEL_DIVISOR;
-            if may_run && self.lease.try_resize(bytes) {
+            let follows_paused_jobs = is_new && jobs.paused > 0;
+            if may_run && !follows_paused_jobs && self.lease.try_resize(bytes) {
                 break true;
-            } else if jobs.running > 0 {
-                memory.job_paused.wait(&mut jobs);
+            } else if jobs.running > 0 || follows_paused_jobs {
+                memory.job_ended.wait(&mut jobs);
             } else if bytes <= memory.guaranteed_bytes() {
                 self.lease.resize(bytes);
                 break true;
@@ -176,17 +182,11 @@ impl JobLease<'_> {
                 break false;
             }
         };
+        jobs.paused -= usize::from(!is_new);
         jobs.bytes = jobs.bytes - self.counted_bytes + self.lease.bytes();
         self.counted_bytes = self.lease.bytes();
         jobs.running += usize::from(self.counted_bytes > 0);
         fits
-    }
-
-    fn pause(&self) {
-        if self.counted_bytes > 0 {
-            self.memory.jobs.lock().running -= 1;
-            self.memory.job_paused.notify_all();
-        }
     }
 }
 
@@ -194,8 +194,10 @@ impl Drop for JobLease<'_> {
     fn drop(&mut self) {
         self.lease.resize(0);
         if self.counted_bytes > 0 {
-            self.memory.jobs.lock().bytes -= self.counted_bytes;
-            self.pause();
+            let mut jobs = self.memory.jobs.lock();
+            jobs.bytes -= self.counted_bytes;
+            jobs.running -= 1;
+            self.memory.job_ended.notify_all();
         }
     }
 }
@@ -223,6 +225,8 @@ mod tests {
         let job = |reserve: Reserve<'_>| {
             for eighths in 1..=4 {
                 assert!(reserve(share as usize / 8 * eighths) && budget.leased_bytes() <= share);
+                // Meanwhile the other jobs begin to wait.
+                std::thread::sleep(Duration::from_micros(100));
             }
         };
         std::thread::scope(|scope| {
