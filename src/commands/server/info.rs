@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use super::info_text::{InfoText, item};
-use super::memory::{MemoryStats, read_used_bytes};
+use super::memory::{MemoryStats, read_used_memory};
 use super::{info_extras, latency};
 use crate::base::number::format_bytes;
 use crate::base::process::{self, CpuTime, CpuTimeScope};
@@ -86,8 +86,8 @@ static SECTIONS: &[Section] = &[
 
 /// INFO [section ...]
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (used_bytes, has_tiers) = (read_used_bytes(cx), cx.engine().keyspace.has_tiers());
-    let mut text = InfoText { lines: Vec::with_capacity(8 * 1024), db_counts: None, used_bytes };
+    let (used, has_tiers) = (read_used_memory(cx), cx.engine().keyspace.has_tiers());
+    let mut text = InfoText { lines: Vec::with_capacity(8 * 1024), db_counts: None, used };
     for section in SECTIONS.iter().filter(|section| is_requested(section, &args[1..], has_tiers)) {
         if !text.lines.is_empty() {
             text.lines.extend_from_slice(b"\r\n");
@@ -253,7 +253,7 @@ fn write_scripts(text: &mut InfoText, engine: &crate::engine::Engine) {
 
 fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     let counts = text.db_counts.get_or_insert_with(|| cx.keyspace.db_counts());
-    let stats = MemoryStats::collect(cx, counts, text.used_bytes);
+    let stats = MemoryStats::collect(cx, counts, text.used.bytes);
     let config = cx.config();
     text.heading("Memory");
     text.bytes("used_memory", stats.used_bytes);
@@ -281,8 +281,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.ratio(ratio_name, overhead.ratio);
         text.field(bytes_name, overhead.bytes);
     }
-    let reply_bytes = cx.engine().memory.budget.uncounted_reply_bytes();
-    text.field("mem_not_counted_for_evict", cx.engine().replica_buffer_bytes() + reply_bytes);
+    text.field("mem_not_counted_for_evict", text.used.buffer_bytes);
     text.field("mem_replication_backlog", stats.backlog_bytes);
     text.field("mem_total_replication_buffers", stats.stream_bytes);
     text.field("mem_clients_slaves", stats.replicas_bytes);

@@ -6,6 +6,7 @@ use std::io::Write;
 
 use crate::base::number::format_bytes;
 use crate::base::quoting::escape;
+use crate::engine::memory::eviction::UsedMemory;
 use crate::store::key_counts::DbCounts;
 
 /// Text of the reply. Writing to memory cannot fail, so the results of `write!` are ignored.
@@ -14,7 +15,7 @@ pub(super) struct InfoText {
     /// Statistics of the databases, for several sections. Collected only once, because the collection visits all slots.
     pub db_counts: Option<Vec<DbCounts>>,
     /// Used memory before the reply was allocated.
-    pub used_bytes: u64,
+    pub used: UsedMemory,
 }
 
 impl InfoText {

@@ -7,6 +7,7 @@ use crate::base::memory::{self, AllocatorStats};
 use crate::base::process;
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::clients::ClientKind;
+use crate::engine::memory::eviction::UsedMemory;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::key_counts::DbCounts;
@@ -45,9 +46,9 @@ pub struct MemoryStats {
 
 /// Returns the used memory for [`MemoryStats::collect`]. Waiting writes enter the backlog first. Otherwise the statistics
 /// could show a new block as a buffer of replicas, although the used memory lacks it.
-pub(super) fn read_used_bytes(cx: &Cx<'_>) -> u64 {
+pub(super) fn read_used_memory(cx: &Cx<'_>) -> UsedMemory {
     cx.engine().feeds.replication_stream.merge_writes();
-    memory::used_bytes()
+    UsedMemory::read(cx.engine())
 }
 
 impl MemoryStats {
@@ -172,7 +173,7 @@ pub fn usage(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// MEMORY STATS
 pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let used_bytes = read_used_bytes(cx);
+    let used_bytes = read_used_memory(cx).bytes;
     let counts = cx.keyspace.db_counts();
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
     let (keys, scripting) = (stats.key_count(), &cx.engine().scripting);
@@ -249,7 +250,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// MEMORY DOCTOR
 pub fn doctor(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let used_bytes = read_used_bytes(cx);
+    let used_bytes = read_used_memory(cx).bytes;
     let counts = cx.keyspace.db_counts();
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
     let clients = cx.engine().clients.count() as u64;

@@ -76,17 +76,33 @@ pub fn room_bytes(engine: &Engine, config: &Config) -> Option<u64> {
     (config.maxmemory > 0).then(|| config.maxmemory.saturating_sub(staying_bytes()))
 }
 
+/// The used memory at one instant.
+#[derive(Clone, Copy)]
+pub struct UsedMemory {
+    pub bytes: u64,
+    /// The part of `bytes` in large replies and in the buffers of replicas.
+    pub buffer_bytes: u64,
+}
+
+impl UsedMemory {
+    #[inline]
+    pub fn read(engine: &Engine) -> UsedMemory {
+        // The buffers may change while the used memory is read. The larger size counts, so that no key is evicted
+        // because of these buffers.
+        let replicas_bytes = engine.replica_buffer_bytes();
+        let reply_bytes = engine.memory.budget.uncounted_reply_bytes();
+        let bytes = memory::used_bytes();
+        let reply_bytes = reply_bytes.max(engine.memory.budget.uncounted_reply_bytes());
+        UsedMemory { bytes, buffer_bytes: reply_bytes + replicas_bytes.max(engine.replica_buffer_bytes()) }
+    }
+}
+
 /// Returns the memory that counts for `maxmemory`. Memory that will be freed soon, large replies and the buffers of
 /// replicas do not count.
 pub(in crate::engine) fn counted_bytes(engine: &Engine) -> u64 {
     let uncounted_bytes = LAZYFREE_QUEUE.pending_bytes() + engine.clients.closing_bytes();
-    // The buffers of replicas may change while the used memory is read. The larger size is subtracted, so that no key
-    // is evicted because of these buffers.
-    let replicas_bytes = engine.replica_buffer_bytes();
-    let reply_bytes = engine.memory.budget.uncounted_reply_bytes();
-    let used_bytes = memory::used_bytes();
-    let reply_bytes = reply_bytes.max(engine.memory.budget.uncounted_reply_bytes());
-    used_bytes.saturating_sub(uncounted_bytes + reply_bytes + replicas_bytes.max(engine.replica_buffer_bytes()))
+    let used = UsedMemory::read(engine);
+    used.bytes.saturating_sub(uncounted_bytes + used.buffer_bytes)
 }
 
 /// Returns the part of [`counted_bytes`] that tiering cannot free.

@@ -193,7 +193,8 @@ impl BacklogState {
 
     /// Updates `bytes_over_backlog` for these numbers of blocks and marks.
     fn count_memory(&self, blocks: usize, marks: usize) {
-        let of_blocks = ((blocks * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64);
+        let counted_bytes = self.backlog_bytes.next_multiple_of(BLOCK_BYTES as u64);
+        let of_blocks = ((blocks * BLOCK_BYTES) as u64).saturating_sub(counted_bytes);
         let of_lists = list_bytes(&self.blocks, blocks) + list_bytes(&self.marks, marks);
         let bytes = of_blocks + of_lists.saturating_sub(COUNTED_LIST_BYTES) as u64;
         if self.bytes_over_backlog.load(Ordering::Relaxed) != bytes {
@@ -386,8 +387,8 @@ impl ReplicationStream {
         })
     }
 
-    /// Returns the memory that does not count for `maxmemory`: the blocks beyond the size of the backlog and one more
-    /// block, and the growth of the lists of blocks and marks.
+    /// Returns the memory that does not count for `maxmemory`: the blocks beyond those that a full backlog always
+    /// has, and the growth of the lists of blocks and marks. So the next block of a full backlog evicts no keys.
     #[inline]
     pub fn bytes_over_backlog(&self) -> u64 {
         self.bytes_over_backlog.load(Ordering::Relaxed)

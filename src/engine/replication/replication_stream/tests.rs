@@ -94,7 +94,7 @@ fn what_a_cursor_needs_is_kept_and_no_more_than_the_backlog_beyond() {
     drop(slow);
     let extent = stream.backlog_info().unwrap();
     assert_eq!((extent.start, extent.end), (stream.end() - backlog_bytes, stream.end()));
-    assert_eq!(stream.bytes_over_backlog(), 0);
+    assert_eq!(stream.bytes_over_backlog(), BLOCK_BYTES as u64, "the backlog begins and ends inside of blocks");
     assert!(stream.cursor(0, &client()).is_none());
     assert!(stream.cursor(stream.end() + 1, &client()).is_none());
     let back = stream.cursor(extent.start, &client()).unwrap();
@@ -133,6 +133,21 @@ fn the_memory_for_maxmemory_does_not_grow_with_the_lag_of_a_cursor() {
     drop(cursor);
     stream.relay([&block[..]], 0);
     assert!(memory::thread_bytes() - before <= allowed_bytes, "the lists shrink again");
+}
+
+#[test]
+fn the_memory_for_maxmemory_stays_the_same_once_the_backlog_is_full() {
+    for backlog_bytes in [16 << 10, 100_000, 2 * BLOCK_BYTES as u64] {
+        let stream = Arc::new(ReplicationStream::default());
+        stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), backlog_bytes);
+        stream.relay([&vec![b'\n'; backlog_bytes as usize][..]], 0);
+        let counted_bytes = || stream.backlog_info().unwrap().bytes - stream.bytes_over_backlog();
+        let before = counted_bytes();
+        for _ in 0..200 {
+            stream.relay([&[b'\n'; 1024][..]], 0);
+            assert_eq!(counted_bytes(), before, "{backlog_bytes}");
+        }
+    }
 }
 
 #[test]
