@@ -44,7 +44,8 @@ impl Connection {
             return Poll::Ready(ConnectionEnd::Closed);
         }
         if self.input.is_empty() {
-            self.input.shrink_to(8 * READ_BYTES);
+            // The buffer counts for `maxmemory`, so it is large only while input arrives.
+            self.input.shrink_to(if read.is_pending() { READ_BYTES } else { 8 * READ_BYTES });
         }
         self.link = Some(link);
         match read {
