@@ -41,6 +41,10 @@ def _stopped(next_line):
     return (_STOP + next_line, _STOP + waits + next_line)
 
 
+def _after_wait(condition, text):
+    return (text, f"wait_for_condition 100 10 {{{condition}}} else {{fail {{input is unread}}}}\n        {text}")
+
+
 # Reads the invalidation message for the key with this number.
 _INVALIDATES = "        assert_equal {{invalidate key{}{{t}}}} [r read]\n"
 
@@ -104,6 +108,22 @@ EXPECTATIONS = (
         "unit/shutdown",
         ("SHUTDOWN ABORT can cancel SIGTERM",),
         (("        after 10; ", '        wait_for_log_messages 0 {"*Received SIGTERM*"} 0 500 10\n        after 10; '),),
+    ),
+    Expectation(
+        "tests/unit/client-eviction.tcl",
+        "CLIENT LIST can run before the input of another client, so the tests wait for its effect, as in Redis 8",
+        "unit/client-eviction",
+        (
+            "client evicted due to percentage of maxmemory",
+            "avoid client eviction when client is freed by output buffer limit",
+        ),
+        (
+            _after_wait("[client_field $cname tot-mem] >= $n", "set tot_mem [client_field $cname tot-mem]"),
+            _after_wait(
+                "![client_exists $cname]", "assert {![client_exists $cname]}\n        $rr close\n        \n        # Restore"
+            ),
+            _after_wait("![client_exists obuf-client1] && ![client_exists obuf-client2]", "# Validate obuf-clients"),
+        ),
     ),
     Expectation(
         "tests/unit/maxmemory.tcl",
