@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -70,9 +71,9 @@ pub fn load_slots(
             for &slot in batch.iter().take(SLOTS_PER_BATCH) {
                 let loaded = match refused(slot) {
                     Some(reason) => Err(SlotLoadError::Slot(reason)),
-                    None if tiers.is_some() => {
-                        TieredLoader::new(engine, replayer, &classifier, slot).load(version, index, buffer)
-                    }
+                    None if tiers.is_some() => TieredLoader::new(engine, replayer, &classifier, slot)
+                        .load(version, index, buffer)
+                        .inspect(|()| delay_for_keys(engine, slot, threads)),
                     None => load_slot(engine, version, index, slot, replayer, buffer),
                 };
                 match loaded {
@@ -108,6 +109,14 @@ pub fn load_slots(
         tracing::error!("{others} other slots are refused, too. `cairn check` lists them all.");
     }
     fatal.into_inner().map_or(Ok(()), Err)
+}
+
+/// Waits `key-load-delay` for each key of a loaded slot. The load gets as slow as with one thread.
+fn delay_for_keys(engine: &Engine, slot: SlotId, threads: usize) {
+    if let Ok(micros @ 1..) = u64::try_from(engine.config.load().key_load_delay) {
+        let key_count = engine.keyspace.lock(slot).key_count();
+        std::thread::sleep(Duration::from_micros(micros.saturating_mul((key_count * threads) as u64)));
+    }
 }
 
 /// Reason why a slot was not loaded.
