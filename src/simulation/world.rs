@@ -26,6 +26,8 @@ use crate::base::clock;
 use crate::base::random::{self, Rng};
 use crate::config::Config;
 use crate::config::choices::ReplDisklessLoad;
+use crate::engine::locks::lock_timeout::RETRY_DELAY_MS;
+use crate::engine::persistence_state::restriction;
 use crate::persistence::simulation::host::{Crash, Host};
 
 /// The simulated time at the start. It is in the past, so a thread that expired keys by the real clock would fail a check.
@@ -230,7 +232,18 @@ impl World {
             Step::Follow(id, upstream, form) => self.follow(id, upstream, form),
             Step::Heal => self.heal(),
         }
+        self.await_retry();
         self.check_primary();
+    }
+
+    /// RANDOMKEY runs again after a moment if it has found only expired keys. Until then it reserves all slots. So this
+    /// moment must pass, or the commands of the next steps would wait.
+    fn await_retry(&mut self) {
+        let has_reservation =
+            |server: &Server| server.engine().persistence.restrictions() & restriction::SLOTS_RESERVED != 0;
+        if self.ids().any(|id| self.server(id).is_some_and(has_reservation)) {
+            self.pass_time(RETRY_DELAY_MS);
+        }
     }
 
     /// Runs the checks that need the whole history.
