@@ -508,7 +508,7 @@ section "Snapshots" {
     rdb_save_incremental_fsync: bool = true, "rdb-save-incremental-fsync", Bool, [MUTABLE], Supported;
     /// Microseconds to wait after each saved key. For tests.
     rdb_key_save_delay: i32 = 0, "rdb-key-save-delay", Integer(-INT_MAX - 1, INT_MAX), [MUTABLE HIDDEN], Supported;
-    /// Microseconds to wait after each loaded key, except in a log without tiering. For tests.
+    /// Microseconds to wait after each loaded key. For tests. A load of the log waits only if tiering is on.
     key_load_delay: i32 = 0, "key-load-delay", Integer(-INT_MAX - 1, INT_MAX), [MUTABLE HIDDEN], Supported;
     /// Number of loaded bytes after which the server serves clients.
     loading_process_events_interval_bytes: u64 = 2 << 20, "loading-process-events-interval-bytes",

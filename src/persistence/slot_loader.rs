@@ -111,7 +111,8 @@ pub fn load_slots(
     fatal.into_inner().map_or(Ok(()), Err)
 }
 
-/// Waits `key-load-delay` for each key of a loaded slot. The load gets as slow as with one thread.
+/// Waits `key-load-delay` for each key of a loaded slot. The threads wait at the same time, so the delay is multiplied
+/// by their number.
 fn delay_for_keys(engine: &Engine, slot: SlotId, threads: usize) {
     if let Ok(micros @ 1..) = u64::try_from(engine.config.load().key_load_delay) {
         let key_count = engine.keyspace.lock(slot).key_count();

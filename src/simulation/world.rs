@@ -236,8 +236,8 @@ impl World {
         self.check_primary();
     }
 
-    /// RANDOMKEY runs again after a moment if it has found only expired keys. Until then it reserves all slots. So this
-    /// moment must pass, or the commands of the next steps would wait.
+    /// Advances the clock if a request waits for its retry with reserved slots. Otherwise later commands would wait too.
+    /// For example, RANDOMKEY reserves all slots if it has found only expired keys.
     fn await_retry(&mut self) {
         let has_reservation =
             |server: &Server| server.engine().persistence.restrictions() & restriction::SLOTS_RESERVED != 0;

@@ -387,8 +387,8 @@ impl ReplicationStream {
         })
     }
 
-    /// Returns the memory that does not count for `maxmemory`: the blocks beyond those that a full backlog always
-    /// has, and the growth of the lists of blocks and marks. So the next block of a full backlog evicts no keys.
+    /// Returns the memory that does not count for `maxmemory`: the extra blocks, and the growth of the lists of
+    /// blocks and marks. Only the size of the backlog counts, rounded up to whole blocks. So an extra block evicts no keys.
     #[inline]
     pub fn bytes_over_backlog(&self) -> u64 {
         self.bytes_over_backlog.load(Ordering::Relaxed)

@@ -21,7 +21,7 @@ use crate::base::memory::{self, Gauge};
 const STEP_BYTES: u64 = 16 << 10;
 /// A smaller job waits only if the budget is full. On the thread of a query, which can be a worker, it never waits.
 const SMALL_JOB_BYTES: u64 = 1 << 20;
-/// Jobs that run together take at most this part of the budget. One job at a time can grow beyond it, and runs to its end.
+/// Jobs that run together take at most this part of the budget. Only one job at a time can take more.
 const PARALLEL_DIVISOR: u64 = 3;
 const WRITER_WAIT: Duration = Duration::from_millis(1);
 
@@ -164,7 +164,8 @@ impl JobLease<'_> {
         }
         let is_new = self.counted_bytes == 0;
         let (_turn, mut jobs) = (is_new.then(|| memory.turn.lock()), memory.jobs.lock());
-        // The only running job keeps the lock until it runs again. Otherwise the paused jobs would grow in turns.
+        // If no other job runs, this job gets its memory before it unlocks `jobs`. Otherwise several paused jobs could
+        // grow, and together exceed the budget.
         jobs.running -= usize::from(!is_new);
         jobs.paused += usize::from(!is_new);
         let fits = loop {
@@ -225,7 +226,7 @@ mod tests {
         let job = |reserve: Reserve<'_>| {
             for eighths in 1..=4 {
                 assert!(reserve(share as usize / 8 * eighths) && budget.leased_bytes() <= share);
-                // Meanwhile the other jobs begin to wait.
+                // This gives the other jobs time to ask for memory.
                 std::thread::sleep(Duration::from_micros(100));
             }
         };
