@@ -19,7 +19,6 @@ ROUNDS ?= 5
 SIM_SEEDS ?= 20000
 SIM_SECONDS ?= 600
 CLUSTER_SEEDS ?= 1500
-TRANSACTION_SEEDS ?= 300
 CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # The memory limit of container-tests, and some of its scenarios. If SCENARIOS is empty, all run.
@@ -300,11 +299,10 @@ sim-large: setup-build ## Simulate failures and moves in large clusters (CLUSTER
 	CAIRN_SIM_NODES=100 CAIRN_SIM_SEEDS=$(CLUSTER_MOVES) CAIRN_SIM_SECONDS=$(SIM_SECONDS) \
 	    cargo test --release --locked --lib a_large_cluster_moves -- --nocapture
 
-sim-servers: setup-build ## Simulate crashes and disk errors of servers, replicas and transactions (SIM_SEEDS=... SIM_SECONDS=... TRANSACTION_SEEDS=...)
+sim-servers: setup-build ## Simulate crashes and disk errors of servers, replicas and transactions (SIM_SEEDS=... SIM_SECONDS=...)
 	$(STAGE) 'Simulation of servers'
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) \
-	    cargo test --locked --lib simulation:: -- --skip simulation::cluster --skip cluster::transactions --nocapture
-	CAIRN_SIM_SEEDS=$(TRANSACTION_SEEDS) cargo test --locked --lib cluster::transactions::simulation
+	    cargo test --locked --lib simulation:: -- --skip simulation::cluster --nocapture
 
 bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=... MODULES=...)
 	@tests/setup.sh bench

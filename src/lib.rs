@@ -23,6 +23,8 @@ pub mod rdb;
 pub mod replication;
 pub mod resp;
 pub mod scripting;
+#[cfg(test)]
+mod seeds;
 pub mod server;
 #[cfg(test)]
 mod simulation;

@@ -10,6 +10,7 @@ use std::fmt;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::command_line::CommandLine;
 use super::directive::{Directive, FILE_ONLY, MULTI_ARG, ParseState, Support, TextFormat};
@@ -148,6 +149,11 @@ impl Config {
 
     pub fn has_standalone_port(&self) -> bool {
         self.standalone_port > 0 || self.standalone_tls_port > 0
+    }
+
+    /// Returns the pause of a load after each key.
+    pub fn delay_per_loaded_key(&self) -> Duration {
+        Duration::from_micros(u64::try_from(self.key_load_delay).unwrap_or(0))
     }
 
     fn check_group_ports(&self) -> Result<(), &'static str> {

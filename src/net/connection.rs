@@ -451,6 +451,7 @@ impl Future for ConnectionTask {
         let shared = connection.worker_shared.clone();
         let end = connection.advance(cx, &mut shared.borrow_mut());
         if end.is_pending() {
+            connection.leave_slot_queues_if_stalled();
             connection.report_progress();
             connection.share_socket();
         }

@@ -11,7 +11,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::catalog;
 use super::log_directory::{LogDirectory, NewLog};
@@ -715,9 +714,7 @@ impl<'e> Importer<'e> {
             self.stats.expired += 1;
             return Ok(());
         }
-        if self.config.key_load_delay > 0 {
-            std::thread::sleep(Duration::from_micros(self.config.key_load_delay as u64));
-        }
+        std::thread::sleep(self.config.delay_per_loaded_key());
         let used_ms = self.now_ms.saturating_sub(saved.idle_seconds.unwrap_or(0).saturating_mul(1000));
         let (keyspace, id) = (&self.engine.keyspace, self.engine.keyspace.placement(self.db).slot(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();

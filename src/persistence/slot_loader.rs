@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -114,9 +113,10 @@ pub fn load_slots(
 /// Waits `key-load-delay` for each key of a loaded slot. The threads wait at the same time, so the delay is multiplied
 /// by their number.
 fn delay_for_keys(engine: &Engine, slot: SlotId, threads: usize) {
-    if let Ok(micros @ 1..) = u64::try_from(engine.config.load().key_load_delay) {
+    let delay = engine.config.load().delay_per_loaded_key();
+    if !delay.is_zero() {
         let key_count = engine.keyspace.lock(slot).key_count();
-        std::thread::sleep(Duration::from_micros(micros.saturating_mul((key_count * threads) as u64)));
+        std::thread::sleep(delay.saturating_mul(u32::try_from(key_count * threads).unwrap_or(u32::MAX)));
     }
 }
 

@@ -31,9 +31,8 @@
 //! | all servers get the same keys, a write succeeds, and only blocked clients wait | after healing |
 //! | with `replica-acks`, reads and writes are linearizable | at the end |
 //!
-//! A run that fails prints its steps and the server logs. `persistence/simulation/seeds.rs` has the variables that select
-//! seeds. A seed determines all steps. Only the threads that prepare journal files can change what a power failure
-//! loses.
+//! A run that fails prints its steps and the server logs. `src/seeds.rs` has the variables that select seeds. A
+//! seed determines all steps. Only the threads that prepare journal files can change what a power failure loses.
 
 mod checks;
 mod clients;

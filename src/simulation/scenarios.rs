@@ -11,7 +11,7 @@ use super::writes::{REGISTERS, WriteKind};
 use crate::base::memory;
 use crate::base::random::Rng;
 use crate::persistence::simulation::host::Crash;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 
 /// Numbers of seeds in a normal test run.
 const SCRIPT_SEEDS: u64 = 4;

@@ -12,6 +12,7 @@ use super::holds::{Claim, HeldSlots, HoldTable, TicketNumber, TicketState};
 use super::record::Stage;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
+use crate::seeds::run_seeds;
 
 const SHARDS: usize = 3;
 const CLIENTS: usize = 4;
@@ -390,13 +391,12 @@ fn run(seed: u64, failure: Failure, failing_step: u64) -> u64 {
 
 #[test]
 fn no_failure_at_any_step_tears_a_transaction() {
-    let seed_count = std::env::var("CAIRN_SIM_SEEDS").map_or(3, |count| count.parse().unwrap());
-    for seed in 0..seed_count {
+    run_seeds("transactions", 3, |seed, _| {
         let (client, primaries) = (seed as usize % CLIENTS, (0..SHARDS).map(Failure::KillPrimary));
         let of_client =
             [Failure::KillClient(client), Failure::PauseClient(client), Failure::Cut(client, client % SHARDS)];
         for failure in primaries.chain(of_client) {
             (1..run(seed, Failure::None, 0)).for_each(|step| _ = run(seed, failure, step));
         }
-    }
+    });
 }

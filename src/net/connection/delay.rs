@@ -93,6 +93,17 @@ impl Connection {
         }
     }
 
+    /// Called after each poll. A client keeps its place in the queues for slots only while it waits for nothing else.
+    /// Otherwise the clients behind it would also wait for its replicas, or until it reads its replies.
+    #[inline]
+    pub(super) fn leave_slot_queues_if_stalled(&mut self) {
+        if self.session.slot_reservation.is_some()
+            && (!matches!(self.delay, Some(RequestDelay::Slots(_))) || self.held.is_some() || self.must_stop_running())
+        {
+            self.session.slot_reservation = None;
+        }
+    }
+
     /// Returns true if the client must read replies before its next request can run.
     #[inline]
     pub(super) fn has_too_many_replies(&self, worker: &Worker) -> bool {

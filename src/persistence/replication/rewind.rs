@@ -16,7 +16,6 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::atomic_change::AtomicChange;
 use crate::base::slot_set::SlotSet;
@@ -283,7 +282,7 @@ fn run_commands<F: Read + Seek>(
     })?;
     diverged.check_copied(&plan.copied)?;
     empty_slots(engine, &plan.copied)?;
-    let delay = Duration::from_micros(u64::try_from(engine.config.load().key_load_delay).unwrap_or(0));
+    let delay = engine.config.load().delay_per_loaded_key();
     runner = CommandRunner::new(engine, CommandLookup::with_default_names());
     let items = visit_copy(&mut files.copy, |db, arguments| {
         std::thread::sleep(delay);

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{Scope, ScopedJoinHandle};
-use std::time::Duration;
 
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
@@ -165,7 +164,7 @@ impl Loader<'_> {
 
     fn run_records(&self, index: usize, frames: Receiver<Arc<Records>>) -> Result<(), SyncError> {
         let (mut replayer, config) = (Replayer::new(self.engine.clone()), self.engine.config.load());
-        let delay = Duration::from_micros(u64::try_from(config.key_load_delay).unwrap_or(0)) * self.thread_count as u32;
+        let delay = config.delay_per_loaded_key() * self.thread_count as u32;
         for records in frames {
             let now_ms = clock::unix_ms();
             let runs = records.runs().filter(|(slot, _)| self.thread_of(*slot) == index);

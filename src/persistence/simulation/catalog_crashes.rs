@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use super::change_history::ChangeHistory;
 use super::clients::WorkerClients;
 use super::commands::{self, RequestWords, parse_request};
-use super::seeds::run_seeds;
 use super::server::{FILE_BYTES, SimulatedServer};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -20,6 +19,7 @@ use crate::engine::EffectSink;
 use crate::log::checkpoint::NoPacer;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 use crate::persistence::catalog::read_earlier;
+use crate::seeds::run_seeds;
 
 /// Number of seeds in a normal test run.
 const SEEDS: u64 = 12;

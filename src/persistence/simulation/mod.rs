@@ -18,8 +18,8 @@
 //! While a server runs, a transaction with a refused write must change nothing. `catalog_crashes.rs` checks
 //! transactions that also change the catalog.
 //!
-//! `seeds.rs` has the variables that select seeds. A seed determines all random choices, but not the timing of threads.
-//! So it can take several runs to repeat a failure.
+//! `src/seeds.rs` has the variables that select seeds. A seed determines all random choices, but not the timing of
+//! threads. So it can take several runs to repeat a failure.
 //!
 //! The simulation of replication (`simulation/`) uses some of these parts, and `host.rs`.
 
@@ -29,7 +29,6 @@ mod clients;
 mod commands;
 pub(crate) mod host;
 mod scenario;
-pub(crate) mod seeds;
 mod server;
 mod server_run;
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::change_history::{ChangeHistory, ReplayOracle, SlotPositions};
-use super::seeds::run_seeds;
 use super::server::{FILE_BYTES, SimulatedServer, engine};
 use super::server_run::ServerRun;
 use crate::base::random::Rng;
 use crate::log::manifest;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 use crate::log::storage::Storage;
+use crate::seeds::run_seeds;
 
 /// Number of seeds in a normal test run.
 const SEEDS: u64 = 200;

@@ -21,8 +21,8 @@ use crate::engine::Engine;
 use crate::engine::cluster::actions::Task;
 use crate::engine::cluster::role::RoleTask;
 use crate::persistence::simulation::host::Host;
-use crate::persistence::simulation::seeds::ScratchDirectory;
 use crate::replication::takeover::{Obstacle, Takeover};
+use crate::seeds::ScratchDirectory;
 pub use crate::simulation::network::MachineId;
 use crate::simulation::run_log::RunLog;
 

@@ -126,6 +126,23 @@ fn replies_that_show_an_unacknowledged_change_wait() {
 }
 
 #[test]
+fn a_client_whose_replies_wait_leaves_the_queues_for_slots() {
+    let primary = start_primary();
+    let mut other = primary.client();
+    check(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0");
+    let _writer = send(&primary, "SET changed new PX 1");
+    wait_for_waiting(&primary, 1);
+    thread::sleep(Duration::from_millis(5));
+    // The pause keeps the expired key. So RANDOMKEY finds no key, and queues for all slots to search again.
+    check(&mut other, "CLIENT PAUSE 1000000 WRITE");
+    let mut waiting = send(&primary, "GET changed\nRANDOMKEY");
+    wait_for_waiting(&primary, 2);
+    assert_eq!(other.run("GET other"), Reply::Null);
+    check(&mut other, "CONFIG SET replica-acks 0");
+    assert_eq!([waiting.reply(), waiting.reply()], [Reply::Null, Reply::Null]);
+}
+
+#[test]
 fn a_timeout_replaces_only_the_replies_that_wait() {
     let primary = start_primary();
     let replica = follow(Server::start(), &primary);

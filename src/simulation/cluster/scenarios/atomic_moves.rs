@@ -10,7 +10,7 @@ use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::moves::{ExportPhase, Outcome, Phase};
 use crate::cluster::{ClusterState, SlotSet};
 use crate::config::Config;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 use crate::simulation::cluster::world::{MachineId, World, config};
 
 const TIMEOUT_MS: u64 = 4000;

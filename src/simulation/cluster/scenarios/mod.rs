@@ -18,7 +18,7 @@ mod voters;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
-use crate::persistence::simulation::seeds::{seed_count, selected_seed};
+use crate::seeds::{seed_count, selected_seed};
 
 /// Creates a cluster of three primaries and three replicas. Machine 3 is the replica of machine 0.
 fn small_cluster(seed: u64, config: &Config) -> World {

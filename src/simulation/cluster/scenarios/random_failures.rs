@@ -4,7 +4,7 @@ use super::small_cluster;
 use crate::cluster::ClusterState;
 use crate::cluster::admin::FailoverMode;
 use crate::config::Config;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 use crate::simulation::cluster::checks::sample_slots;
 use crate::simulation::cluster::world::{MachineId, World, config};
 

@@ -7,7 +7,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::config::Config;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 use crate::simulation::cluster::world::{MachineId, World, config};
 
 const SEEDS: u64 = 4;

@@ -7,7 +7,7 @@ use super::stray_keys::set_slot;
 use super::{cases, first_slot};
 use crate::cluster::ClusterState;
 use crate::cluster::moves::by_key::slot_change::SlotChange;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 use crate::simulation::cluster::world::{MachineId, World};
 
 const VICTIMS: [MachineId; 4] = [0, 1, 3, 4];

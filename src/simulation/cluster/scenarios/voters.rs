@@ -8,7 +8,7 @@ use super::replica_acks::{
 use super::{cases, first_slot, successor};
 use crate::cluster::admin::FailoverMode;
 use crate::config::Config;
-use crate::persistence::simulation::seeds::run_seeds;
+use crate::seeds::run_seeds;
 use crate::simulation::cluster::checks::sample_slots;
 use crate::simulation::cluster::world::{MachineId, World, config};
 
