@@ -128,8 +128,9 @@ fn replies_that_show_an_unacknowledged_change_wait() {
 #[test]
 fn a_client_whose_replies_wait_leaves_the_queues_for_slots() {
     let primary = start_primary();
-    let mut other = primary.client();
-    check(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0");
+    let (replica, mut other) = (follow(Server::start(), &primary), primary.client());
+    check(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0\nGET other");
+    replica.signal("STOP");
     let _writer = send(&primary, "SET changed new PX 1");
     wait_for_waiting(&primary, 1);
     thread::sleep(Duration::from_millis(5));
@@ -138,7 +139,7 @@ fn a_client_whose_replies_wait_leaves_the_queues_for_slots() {
     let mut waiting = send(&primary, "GET changed\nRANDOMKEY");
     wait_for_waiting(&primary, 2);
     assert_eq!(other.run("GET other"), Reply::Null);
-    check(&mut other, "CONFIG SET replica-acks 0");
+    replica.signal("CONT");
     assert_eq!([waiting.reply(), waiting.reply()], [Reply::Null, Reply::Null]);
 }
 
