@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::ops::Range;
-use std::time::Duration;
 
 use cairn::store::ValueType;
 
 use crate::atomic_moves::send_all;
 use crate::conformance::{USUAL, assert_in_sync, change, digest, fill, key, wait_for_job};
 use crate::discarded_writes::follow;
-use crate::support::{Client, DataDirectory, EAGER_COMPRESSION, Random, Reply, Server, check, wait_until, wait_within};
+use crate::support::{Client, DataDirectory, EAGER_COMPRESSION, Random, Reply, Server, check, wait_until};
 use crate::tiering::number;
 
 const MAXMEMORY: u64 = 32 << 20;
@@ -215,8 +214,7 @@ fn new_data_gets_a_new_dictionary() {
     let server = Server::start_with(&[LIMITED, &["--maxmemory-policy", "allkeys-lru", "--appendonly", "no"]].concat());
     let (mut client, mut next) = (server.client(), KEYS.end);
     write(&server, 1, KEYS);
-    // The server pauses a hundred times as long as its first learning took. On a busy machine, that is half a minute.
-    wait_within(Duration::from_secs(120), "the new values shrink as much as the old ones", || {
+    wait_until("the new values shrink as much as the old ones", || {
         write(&server, 2, next..next + 2000);
         next += 2000;
         next > 3 * KEYS.end && client.run("DBSIZE").integer() as u64 > KEYS.end
