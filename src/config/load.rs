@@ -151,7 +151,7 @@ impl Config {
         self.standalone_port > 0 || self.standalone_tls_port > 0
     }
 
-    /// Returns the pause of a load after each key.
+    /// Returns how long a loader sleeps for each key (`key-load-delay`).
     pub fn delay_per_loaded_key(&self) -> Duration {
         Duration::from_micros(u64::try_from(self.key_load_delay).unwrap_or(0))
     }

@@ -93,8 +93,8 @@ impl Connection {
         }
     }
 
-    /// Called after each poll. A client keeps its place in the queues for slots only while it waits for nothing else.
-    /// Otherwise the clients behind it would also wait for its replicas, or until it reads its replies.
+    /// Removes the client from the queues for slots if it waits for something else, such as replicas. Otherwise it
+    /// would block the clients behind it during that wait. Called after each poll.
     #[inline]
     pub(super) fn leave_slot_queues_if_stalled(&mut self) {
         if self.session.slot_reservation.is_some()

@@ -134,7 +134,7 @@ fn a_client_whose_replies_wait_leaves_the_queues_for_slots() {
     let _writer = send(&primary, "SET changed new PX 1");
     wait_for_waiting(&primary, 1);
     thread::sleep(Duration::from_millis(5));
-    // The pause keeps the expired key. So RANDOMKEY finds no key, and queues for all slots to search again.
+    // During a pause, expired keys are not deleted. RANDOMKEY then finds no live key, and reserves all slots to retry.
     check(&mut other, "CLIENT PAUSE 1000000 WRITE");
     let mut waiting = send(&primary, "GET changed\nRANDOMKEY");
     wait_for_waiting(&primary, 2);
